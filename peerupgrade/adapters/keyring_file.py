@@ -79,7 +79,7 @@ class KeyringFile:
                     file.write(text)
                     file.flush()
                     copy_access(self.path, fd)
-                    os.fsync(fd)  # mutant: sync keyring
+                    os.fsync(fd)
                 Path(draft).replace(self.path)
             except BaseException:
                 Path(draft).unlink(missing_ok=True)
@@ -109,7 +109,7 @@ class KeyringFile:
         except OSError as error:
             raise self._error("cannot be edited", error) from error
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX)  # mutant: keyring lock
+            fcntl.flock(fd, fcntl.LOCK_EX)
             yield
         finally:
             os.close(fd)

@@ -262,7 +262,7 @@ def _listen_at_path(path: str, older: socket.socket | None) -> socket.socket:
 
 def _check_unused(path: str) -> None:
     """Raise `OSError` unless the file is a leftover socket on which nothing listens."""
-    if not stat.S_ISSOCK(Path(path).stat().st_mode):  # mutant: no socket
+    if not stat.S_ISSOCK(Path(path).stat().st_mode):
         raise OSError(errno.EEXIST, "it is no socket")
     with socket.socket(socket.AF_UNIX) as client, suppress(ConnectionRefusedError):
         client.connect(path)

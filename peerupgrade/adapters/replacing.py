@@ -68,5 +68,6 @@ def replace_text(path: Path, text: str, *, mode: int = 0o666, durable: bool = Fa
         file.write(text)
         if durable:
             file.flush()
+            # Otherwise a crash just after the rename could leave an empty file.
             os.fsync(fd)  # mutant: sync text
     draft.replace(path)

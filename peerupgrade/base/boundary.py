@@ -35,6 +35,8 @@ def boundary(*, may_exit: bool = False) -> Iterator[None]:
     try:
         yield
     except BaseException as error:
+        # A `CancelledError` or the like from a callback would end the node's task that has called
+        # it.
         if _passes(error, may_exit=may_exit):  # mutant: boundary
             raise
         what = message_of(error, repr) or type(error).__name__

@@ -40,6 +40,7 @@ def decide_admission(
     result of `reason_to_refuse` in `core/data/readers.py`.
     """
     rule = _violated_rule(record, installed, lowest)
+    # The release could otherwise replace the last one that can read these documents (R88).
     if lacks_format and not rule:  # mutant: R88 admission
         rule = Rule.FORMAT_MISSING
     if not rule:
@@ -60,14 +61,18 @@ def violated_level_rule(level: int, lowest: int, highest: int) -> str:
     `highest`. It must speak the cluster's `level` and also the one before, which members may still
     use (R36).
     """
+    # The release could become master, and would ignore the parts of the record that it does not
+    # know.
     if highest < level:  # mutant: R36
         return Rule.LEVEL_TOO_LOW
+    # Members switch to a new level one by one, so some may still use the level before.
     return Rule.LEVEL_TOO_HIGH if lowest > max(LOWEST_LEVEL, level - 1) else ""  # mutant: R36b
 
 
 def _violated_rule(record: ClusterRecord | None, installed: Version, lowest: Version) -> str:
     if not has_formed(record):
         return Rule.FORMING
+    # The cluster already behaves as a version that this release does not know.
     if installed < record.acting:  # mutant: R4
         return Rule.INSTALLED_BELOW_ACTING
     if installed < record.floor:

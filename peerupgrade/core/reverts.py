@@ -25,6 +25,7 @@ def inactive_dispute(record: ClusterRecord, scheme: str) -> Version | None:
     disputed = disputed_version(record.scheme, scheme)
     if disputed is None or record.acting is None:
         return None
+    # A version that is or was active may have left data behind, so its name must stay (R60).
     # mutant: R60 active
     return (
         disputed if disputed > max(record.acting, record.downgraded_from or record.acting) else None
@@ -62,6 +63,7 @@ def reverted_version(
     for member in members_listing(snapshot.members.values(), disputed):
         is_gone = member.has_lease_ended(snapshot.now_ms) and member.id not in snapshot.slots
         gives_way = member.id == node_id or (member.observes and not observes)
+        # That member would take the new version in this place for its own, and open its gates.
         if not (is_gone or gives_way):  # mutant: R60 member
             return None
     return disputed

@@ -54,6 +54,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
     prefixes: list[str] = []  # the mount prefix, which is known once the application runs
 
     async def run(_: web.Application) -> AsyncIterator[None]:
+        # The version must not rise before the application has shown that it can start (R33).
         internals.expect_reported_startup()  # mutant: aiohttp startup
         async with _stoppable():
             await node.start()
@@ -119,7 +120,7 @@ async def _stoppable() -> AsyncIterator[None]:
 async def _operate(
     node: Node, _app: web.Application, *, follows_contexts: bool
 ) -> AsyncIterator[None]:
-    """Repeat the `on_acting` callbacks after earlier contexts, and wait until the node may serve."""
+    """Repeat the `on_acting` callbacks after earlier contexts, and wait until the node serves."""
     if follows_contexts:
         await internals_of(node).connected.driver.runner.tell_version_again()
     async with _stoppable():

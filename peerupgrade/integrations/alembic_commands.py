@@ -268,6 +268,7 @@ def _without_wrong_labels(
         with suppress(Exception):  # whatever fails here must not stop a project
             is_wrong = not is_labelled(step.revision) and _is_meant(context, scripts, step.revision)
         if is_wrong:
+            # With a mistyped label, a contraction would run at once, beside the old release.
             raise wrong_label(step.revision)  # mutant: wrong label
     return steps
 

@@ -158,6 +158,7 @@ class NodeJobs:
         @functools.wraps(function)
         async def run(context: _Context, *args: Any, **options: Any) -> Any:
             headers = context[_HEADERS] = options.pop(_HEADERS, {})
+            # A job that failed here would be lost, although another worker can run it.
             if _WORKER_STOPS in context:  # mutant: arq stop
                 raise asyncio.CancelledError  # arq gives the job to another worker
             async with guard_job(
@@ -185,6 +186,7 @@ class NodeJobs:
         headers = context.get(_HEADERS)
         if self._backlog is None or not headers:
             return
+        # A job that arq will repeat still has its old arguments, so the upgrade must wait for it.
         if not await _is_kept(context["redis"], context["job_id"]):  # mutant: arq retry
             await self._backlog.remove(headers)
 

@@ -77,7 +77,9 @@ class NodeMiddleware:
                 lifespan = _Lifespan(self._node, receive, send, stops_node=self._stops_node)
                 await lifespan.run(self._app, scope)
             finally:
-                self._has_lifespan = False  # a test may send further requests without lifespan events
+                self._has_lifespan = (
+                    False  # a test may send further requests without lifespan events
+                )
             return
         starting = None if self._has_lifespan else self._start()
         if scope["type"] != "http" or (self._unguarded != () and self._is_unguarded(scope)):
@@ -217,6 +219,7 @@ class _Lifespan:
     async def run(self, app: Application, scope: Message) -> None:
         """Start the node, run the application, and stop the node."""
         self._startup = await self._receive()
+        # The version must not rise before the application has shown that it can start (R33).
         internals_of(self._node).expect_reported_startup()  # mutant: ASGI startup
         try:
             # A forked worker needs a node of its own to report its startup.
@@ -234,7 +237,7 @@ class _Lifespan:
         if self._is_told_to_stop and message["type"] == "lifespan.startup.failed":
             # If one worker reports a failed startup, gunicorn and uvicorn end all the others, too.
             # They catch whatever this task raises, so the exit comes from the event loop itself.
-            asyncio.get_running_loop().call_soon(sys.exit)  # mutant: stopped worker
+            asyncio.get_running_loop().call_soon(sys.exit)
             with suppress(asyncio.CancelledError):  # the server still needs its answer
                 await asyncio.sleep(_EXIT_S)
         await self._send(message)
@@ -248,6 +251,7 @@ class _Lifespan:
         try:
             await app(scope, self._receive_again, self._answer)
         except Exception as error:
+            # The application has read the startup event, so its startup has really failed.
             if self._has_answered or self._startup is None:  # mutant: ASGI error
                 raise
             # An application that raises before it reads any event does not support lifespan events.

@@ -122,6 +122,7 @@ class Backlog:
         """
         key = f"{uuid4().hex}:{job}" if job else uuid4().hex
         ttl_s = self._lasts_s(due_in_s)
+        # Without this record, the upgrade could end, and the next release could not read the job.
         await _repeat(lambda: self._jobs.put(key, version, ttl_s=ttl_s))  # mutant: job record
         return {KEY: key}
 
@@ -135,10 +136,12 @@ class Backlog:
             StaleVersionError: The node may not serve now.
             UnavailableError: The store does not answer.
         """
+        # The record never expires, because the schedule keeps sending jobs in this format.
         # mutant: job schedule
         await _repeat(lambda: self._jobs.put(_schedule_key(task, version), version))
 
     def _lasts_s(self, due_in_s: float) -> float:
+        # The record of a delayed job must not expire before the job is even due.
         return self._ttl_s and self._ttl_s + max(0.0, due_in_s)  # mutant: job delay
 
     async def remove(self, headers: Mapping[str, str]) -> bool:
@@ -173,6 +176,7 @@ class Backlog:
         """
         for key in await self._awaited():
             _, _, job = key.partition(":")
+            # A job that is still in its queue will run, so the upgrade must keep waiting for it.
             # mutant: job waiting
             if job and not key.startswith(SCHEDULE) and not await is_waiting(job):
                 await self.remove({KEY: key})
@@ -216,6 +220,7 @@ class Backlog:
         while True:
             left, note = await self._count_recorded(context.version)
             if not left:
+                # A job may still be in its queue although its record has expired.
                 left, note = await self._count_queued(context.version)  # mutant: job queued
             if not left:  # a late job may have left its queue meanwhile, and have a record again
                 left, note = await self._count_recorded(context.version)  # mutant: job recount
@@ -333,6 +338,8 @@ async def guard_job(
         async def end(error: Exception | None) -> None:
             for job_headers in [headers] if isinstance(headers, Mapping) else headers:
                 if backlog is not None:
+                    # A failed job may be delivered again with its old arguments, so it keeps its
+                    # record.
                     # mutant: job failed
                     await (backlog.remove if is_done(error) else backlog.fail)(job_headers)
 

@@ -120,6 +120,7 @@ class _Middleware(BaseMiddleware):
         again, later and through another queue.
         """
         if error is None:  # the consumer may have answered the broker itself
+            # A message that the consumer has rejected may be delivered again, so it is not done.
             return msg.committed in (None, AckStatus.ACKED)  # mutant: job nack
         if isinstance(error, HandlerException):
             return isinstance(error, AckMessage)

@@ -39,6 +39,7 @@ async def waiting_in_stream(
         for _, fields in entries:
             yield fields.get(field, b"")
     after = b"0"
+    # An entry that was delivered but not acknowledged may be delivered again.
     while group.encode() in delivered and (  # mutant: queue pending
         pending := await client.xpending_range(key, group, b"(" + after, "+", _PAGE)
     ):

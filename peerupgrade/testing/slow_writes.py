@@ -27,7 +27,7 @@ class SlowWriteStore(MemoryStore):
         """Execute a request, and return its reply."""
         if self.delays_next_write and isinstance(request, Write):
             self.delays_next_write = False
-            await self._wait_for_raise(request)  # mutant: write in flight
+            await self._wait_for_raise(request)
         return await super().call(request)
 
     async def _wait_for_raise(self, write: Write) -> None:

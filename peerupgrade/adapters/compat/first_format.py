@@ -97,7 +97,7 @@ def own_store(directory: Path) -> Path | None:
     old, kept = directory / _OWN_STORE, directory / _KEPT_STORE
     is_first_start = (directory / STATE_FILE).exists() and not (directory / "state").exists()
     if is_first_start and old.exists() and not kept.exists():
-        old.rename(kept)  # mutant: own store
+        old.rename(kept)
     return kept if kept.exists() else None
 
 

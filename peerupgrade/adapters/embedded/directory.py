@@ -39,6 +39,7 @@ class DirectoryLock:
         fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         deadline_s = time.monotonic() + _ORPHAN_S
         try:
+            # Two servers in one directory would damage each other's log of writes.
             while not try_lock(fd):  # mutant: store lock
                 _check_holders(fd, directory, last_try=time.monotonic() > deadline_s)
                 await asyncio.sleep(POLL_S)

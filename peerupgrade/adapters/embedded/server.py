@@ -281,6 +281,7 @@ class EmbeddedServer:
 
     def _config(self) -> bytes:
         assert self._address is not None
+        # Without a log that is synced after every write, a crash would lose acknowledged writes.
         lines = [  # mutant: store log, store sync
             *self._address.config(),
             f"requirepass {quoted(self._password)}",

@@ -112,6 +112,7 @@ def admit(tx: Transaction, request: Admit) -> Reply:
     pull_back_notes(tx)
     pull_back_member(tx, request.id)
     state, record = tx.state, tx.state.record
+    # A store that may have lost a raise could admit a release that is too old (R16).
     # mutant: R16c
     if record is None or not (record.identity == tx.identity or _joins_unverified(tx, request)):
         return Unverified(tx.view)
@@ -120,6 +121,7 @@ def admit(tx: Transaction, request: Admit) -> Reply:
     holder = state.members.get(request.id)
     known = holder if holder and holder.token in (request.token, *request.earlier_tokens) else None
     reverted = None
+    # Nodes that order versions differently would disagree about which is the lowest (R35).
     if not are_compatible(request.scheme, record.scheme):  # mutant: R35
         seen = snapshot(state, tx.now_ms, tx.identity)
         reverted = reverted_version(
@@ -131,6 +133,7 @@ def admit(tx: Transaction, request: Admit) -> Reply:
     level_rule = violated_level_rule(record.level, request.lowest_level, request.highest_level)
     if level_rule:
         return _refuse_release(tx, request, level_rule)
+    # Two nodes with one name would count as one member, so a raise could pass one of them.
     # mutant: name
     if holder is not None and known is None and not tx.has_freed_name(holder):
         return Refused(Rule.NAME_TAKEN, tx.view, other=holder)
@@ -147,6 +150,7 @@ def admit(tx: Transaction, request: Admit) -> Reply:
         lacks_format=request.lacks_format,
     )
     is_too_old = entry.rule == Rule.INSTALLED_BELOW_ACTING and _never_operated(request, known)
+    # A node that can install the newer release by itself needs to be a member for that (R84).
     if entry.rule == Rule.INSTALLED_BELOW_ACTING and request.catches_up:  # mutant: R84
         entry = replace(entry, membership=MembershipState.STANDBY)
         is_too_old = False
@@ -229,6 +233,8 @@ def _admitted_member(
     serves_on = again and known and known.membership is member_state is MembershipState.SERVING
     kept = known if serves_on else None
     acknowledged_revision = state.record.revision
+    # A node that keeps operating may still show the behaviour of an aborted probation, so its new
+    # registration must not acknowledge the current record.
     if again and known is not None and known.operating is not None:  # mutant: R37 again
         acknowledged_revision = known.acknowledged_revision  # R37: it goes on as before
     # A raise may be faster than the next report, so a new release must not inherit this (R33).
@@ -269,6 +275,8 @@ def _admitted_member(
 def _has_had_older(tx: Transaction, request: Admit) -> bool:
     """True if the store knows that a node's name has had an older release (R70)."""
     record = tx.state.record
+    # Otherwise an upgraded node that has lost its disk would look like a new node, and the raise
+    # would not wait for the stopped ones.
     before = tx.state.members.get(request.id) or tx.stopped_node(request.id)  # mutant: R70 name
     if before is None or not has_formed(record):
         return False
@@ -283,10 +291,13 @@ def report(tx: Transaction, request: Report) -> Reply:
     if request.generation != record.generation:
         return Refused(Rule.OTHER_GENERATION, tx.view)
     known = tx.state.members.get(request.id)
+    # A late report of a dead process must not count for its successor (R9).
     if known is None or known.incarnation != request.incarnation:  # mutant: R9
         return NotMember(tx.view, tx.state.excluded.get(request.id))
     if request.number <= known.number:  # it arrives late; mutant: late
         return Conflict(tx.view)
+    # The installed version is always stored, or a node that was reset would still count as
+    # upgraded. Whether the member may serve with that version is decided separately (R31).
     member = replace(  # mutant: R31r, R31s
         known,
         number=request.number,
@@ -350,6 +361,8 @@ def leave(tx: Transaction, request: Leave) -> Reply:
     is_noted = request.is_expected_back or (request.was_serving and record.identity != tx.identity)
     stopped = StoppedNode(known.id, known.installed, tx.now_ms, *facts) if is_noted else None
     earlier = tx.stopped_node(known.id)  # it is still there if the node has not been admitted since
+    # The note that the node has served lets it join an unverified store, and must survive a second
+    # restart (R74).
     if earlier and earlier.was_serving and not request.was_serving:  # mutant: R74 twice
         stopped = replace(earlier, is_expected_back=earlier.is_expected_back and is_noted)
     if request.linger_ms:
@@ -429,8 +442,10 @@ def _exclusion_rule(tx: Transaction, known: Member, request: Exclude) -> str:
     """
     if known.lease_ms == 0:
         return Rule.MAY_BE_ALIVE
+    # The member has renewed its lease since the master decided, so it may still be serving.
     if request.token and known.lease_until_ms != request.lease_until_ms:  # mutant: R2e
         return Rule.LEASE_RUNS
+    # Until its lease ends, the member may serve at a version that a raise would leave (R7).
     if tx.now_ms < known.lease_until_ms:  # mutant: R7
         return Rule.LEASE_RUNS
     return ""

@@ -109,6 +109,7 @@ def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int)
 def _unchanged_document(collection: CollectionState, result: Conversion) -> StoredDocument | None:
     """Return the document that `result` was converted from; None if it has changed or is gone."""
     document = collection.documents.get(result.key)
+    # Storing the conversion of a changed document would overwrite the newer value (R28).
     # mutant: R28
     same = document is not None and (document.format, document.stamp) == (
         result.format,
@@ -197,6 +198,7 @@ def _next_share(
         and key not in collection.parked
         and not is_expired(tx, document)
     )
+    # The cursor stays until the batch is written, or a converter that dies would leave a gap.
     collection.checkpoint = replace(  # mutant: R28c
         checkpoint,
         older=checkpoint.older or bool(share),
@@ -245,6 +247,7 @@ def resolve(tx: Transaction, request: Resolve) -> Reply:
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # the store may have lost writes (R16)
         return Unverified(tx.view)
+    # During a move, a document may have a copy on another server, which this would not change.
     if record.repartition is not None:  # mutant: R39 resolved
         return Conflict(tx.view)
     collection = tx.state.collections.get(request.collection, CollectionState())
@@ -253,6 +256,7 @@ def resolve(tx: Transaction, request: Resolve) -> Reply:
     if request.action == "restore":
         # The master has checked the formats for a downgrade, or is about to (R8).
         return Conflict(tx.view) if record.downgrade else _restore(tx, collection, request)
+    # If the operator has named a key, the other documents must not be skipped or deleted.
     keys = [key for key in collection.parked if request.key in ("", key)]  # mutant: parked key
     overwritten = 0
     for key in keys:
@@ -262,6 +266,7 @@ def resolve(tx: Transaction, request: Resolve) -> Reply:
         stored = collection.drop(key)
         if request.action == "skip" and stored is not None:
             overwritten += key in collection.skipped
+            # A skipped document is only set aside, so that the operator can restore it.
             collection.skipped[key] = stored  # mutant: parked kept
     count = len(keys) + request.done
     if count:
@@ -298,6 +303,7 @@ def _drop(tx: Transaction, collection: CollectionState, request: Resolve) -> int
             tx.add_history(HistoryKind.RECORDS_DELETED, request.by, what, tx.state.record)
         return request.done
     collection.drop_cursor, page = read_page(collection, collection.drop_cursor, DROP_PAGE)
+    # Documents in other formats are still in use, and must stay.
     # mutant: dropped formats
     keys = [key for key, document in page if document.format in request.formats]
     for key in keys:

@@ -54,13 +54,16 @@ _STAMPS_PER_LAYOUT = 2**40  # mutant: R39 stamps
 def stale_reply(tx: Transaction, origin: Origin) -> Stale | None:
     """Return the refusal of a write whose `Origin` is outdated (R8), or else None."""
     record, is_partition = tx.state.record, tx.state.writers is not None
+    # A partition that has lost writes may have forgotten a raise or an exclusion (R38).
     if is_partition and (record is None or record.identity != tx.identity):  # mutant: R38
         return Stale("fence")
     if record is None or record.generation != origin.generation:
         return Stale("member")
     incarnation = tx.state.incarnation_of(origin.id)
+    # A raise does not wait for an excluded node, so that node may still write an old format.
     if not incarnation or incarnation != origin.incarnation:  # mutant: R8b
         return Stale("member")
+    # A paused node could otherwise write an old format after the conversion has ended.
     if record.raised_revision != origin.raised_revision:  # mutant: R8
         return Stale("acting")
     return None
@@ -76,6 +79,7 @@ def purge(tx: Transaction, collection: CollectionState, most: int = PURGED_MAX) 
 
     Nothing is removed while documents are being moved here from other servers.
     """
+    # An expired document must stay in its place, or a late copy would bring an older value back.
     if tx.receives_documents:  # mutant: R39 expired
         return
     due = sorted(
@@ -92,14 +96,17 @@ def write(tx: Transaction, request: Write) -> Reply:
     refused = stale_reply(tx, request.origin)
     if refused is not None:
         return refused
+    # The key may belong to another partition by now, so nobody would read this write (R39).
     if tx.layout != request.layout:  # mutant: R39 layout
         return Stale("layout")
+    # Once a downgrade has checked the formats, no document in a newer format may appear.
     if _writes_forbidden_format(tx, request):  # mutant: R8d
         return Stale("acting")
     collection = tx.state.collections.get(request.collection, CollectionState())
     purge(tx, collection, max(PURGED_MAX, 2 * len(request.changes)))  # more than it adds
     for index, change in enumerate(request.changes):
         known = collection.documents.get(change.key)
+        # The document may still be on its former server, so it must not count as absent (R39).
         # mutant: R39 expected
         if known is None and _needs_predecessor(change) and tx.receives_documents:
             return Unmoved(index)
@@ -135,6 +142,7 @@ def _expiry_ms(tx: Transaction, put: Put, before: StoredDocument | None) -> int:
 def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) -> int:
     if isinstance(change, Delete):
         collection.drop(change.key)
+        # Without this marker, a late copy would bring the deleted document back (R39).
         if tx.receives_documents:  # mutant: R39 deleted
             collection.documents[change.key] = DELETED
         return 0

@@ -38,13 +38,17 @@ def fence(tx: Transaction, request: Fence) -> Reply:
     fence. By that it refuses the writes of former members, and those at an outdated version.
     """
     state, known, record = tx.state, tx.state.record, request.record
+    # The record was read before this partition failed over, and may lack what happened since.
     if request.identity != tx.identity:  # mutant: R38 failover
         return Unverified(tx.view)
+    # After a failover, the list of writers may have lost an exclusion, so it starts over (R38).
     # mutant: R38 forgets
     if state.writers is None or known is None or known.identity != tx.identity:
         known, state.writers = None, {}
+    # A delayed request must not take the partition back to an earlier acting version.
     if known is None or _order(known) < _order(record):  # mutant: R38 late record
         known = state.record = replace(record, identity=tx.identity)
+        # Any writer that was noted before the latest exclusion may be the excluded member.
         state.writers = {  # mutant: R38 missed exclusion
             name: entry for name, entry in state.writers.items() if entry.as_of >= known.exclusion
         }
@@ -54,10 +58,12 @@ def fence(tx: Transaction, request: Fence) -> Reply:
     if writer.as_of < known.exclusion:  # mutant: R38 excluded since
         return Conflict(tx.view)  # it may be the one that was excluded since it was read
     before = state.writers.get(request.writer)
+    # A delayed request must not put an earlier incarnation in the place of the current one.
     if before is None or before.as_of < writer.as_of:  # mutant: R38 late writer
         state.writers[request.writer] = writer
     return Done(tx.view)
 
 
 def _order(record: ClusterRecord) -> tuple[int, int, int]:
+    # The era comes first, because a store that has lost writes may continue at a lower revision.
     return (record.era, *record.order)  # mutant: R38 verified

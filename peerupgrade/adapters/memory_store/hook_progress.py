@@ -47,6 +47,7 @@ def current_hooks(state: StoreState) -> dict[str, HookState]:
 def save_hook(tx: Transaction, request: SaveHook) -> Reply:
     """Save a hook's progress, unless its master was replaced, or it is not due or has succeeded."""
     state, record = tx.state, tx.state.record
+    # A replaced master must not overwrite the progress that its successor has saved (R1).
     if record is None or tx.is_fenced(request.epoch, request.token):  # mutant: R1s
         return Fenced(tx.view)
     if record.identity != tx.identity:  # the store may have lost writes (R16)
@@ -68,10 +69,13 @@ def save_hook(tx: Transaction, request: SaveHook) -> Reply:
     )
     known = state.steps.get(saved.key)
     due = record.job is not None and record.job.covers(request.phase, request.version)
+    # An operator can order a migration that was missed in its own upgrade (R87).
     is_ordered = saved.key in record.ordered_hooks and record.pause is None  # mutant: R87 order
+    # A hook that is not due must not make progress, or it could run beside the old version (R13).
     if (not due or record.is_job_paused) and not is_ordered:  # mutant: R13s
         return Refused(Rule.HOOK_NOT_DUE, tx.view)
     if known is not None:
+        # Otherwise a new master could repeat a migration that has already changed the data.
         if known.finished:  # mutant: step once
             return Refused(Rule.HOOK_FINISHED, tx.view)
         if request.number <= known.number:  # it arrives late; mutant: step late

@@ -27,6 +27,7 @@ def offer_jobs(tx: Transaction, request: OfferJobs) -> Reply:
     if tx.is_fenced(request.epoch, request.token):
         return Fenced(tx.view)
     earlier = state.offered
+    # A delayed request could offer a job that the master has since begun to run itself.
     # mutant: R90 late
     if earlier is not None and earlier.epoch == request.epoch and request.number <= earlier.number:
         return Conflict(tx.view)
@@ -48,6 +49,7 @@ def hold_job(tx: Transaction, request: HoldJob) -> Reply:
     has_master = state.lock.token == state.master_token and tx.now_ms < state.lock.until_ms
     epoch = 0
     if not request.epoch:
+        # A job that is locked, or is not on offer, may be running on another node (R90).
         if lock is None and is_offered and has_master:  # mutant: R90 taken, R90 offered, R90 master
             known = max(record.epoch, state.lock.epoch)
             epoch = max(known + 1, epoch_by_clock(tx.now_ms))
@@ -77,6 +79,7 @@ def vacancies(state: StoreState, now_ms: int) -> list[JobsVacant]:
 
 def _offers(state: StoreState) -> Offers:
     offered, record = state.offered, state.record
+    # A new master may run the jobs itself, so the offers of its predecessor do not count (R90).
     if offered is None or record is None or offered.epoch != record.epoch:  # mutant: R90 term
         return {}
     return offered.jobs

@@ -35,6 +35,7 @@ class Ledger:
     def check(self, shown: Iterable[Receipt], now_ms: int) -> None:
         """Change the identity if a receipt belongs to a write that the store has lost."""
         for receipt in shown:
+            # A new identity makes the store unverified, so that the members restore it (R62).
             if self.has_lost(receipt):  # mutant: R62
                 self.renamed_ms = max(now_ms, receipt.renamed_ms + 1)
 
@@ -54,6 +55,7 @@ class Ledger:
             return receipt.renamed_ms > self.renamed_ms  # mutant: R62 twice
         if receipt.number <= self.number - RECEIPTS_MAX:
             return False  # it is too old to tell
+        # After a loss, later writes reuse the numbers, so the time must match as well.
         # mutant: R62 time
         return receipt.number > self.number or receipt.at_ms != self._time_ms(receipt.number)
 

@@ -32,6 +32,7 @@ def execute_lock(
     match request:
         case AcquireLock(token, ttl_ms):
             if held and lock.token != token:
+                # If the clock was set back, a dead master's lock would outlast its lifetime (R95).
                 if longest_ms := ttl_in(lock.token):  # mutant: R95 lock
                     lock.until_ms = min(lock.until_ms, now_ms + longest_ms)
                 return LockReply(False, lock.until_ms - now_ms, lock.epoch), []

@@ -18,10 +18,12 @@ def import_documents(tx: Transaction, request: Import) -> Reply:
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # it may have lost writes (R38)
         return Stale("fence")
+    # After the move, a late copy could bring back a document that was deleted since (R39).
     if not tx.receives_documents or tx.layout != request.layout:  # mutant: R39 ended
         return Stale("layout")
     collection = tx.state.collections.setdefault(request.collection, CollectionState())
     for key, stored in request.documents:
+        # A document that is already here was written after the move began, so it is newer (R39).
         if key not in collection.documents:  # mutant: R39 late
             collection.store(key, stored or DELETED)
     return Imported()

@@ -57,6 +57,7 @@ def attach(tx: Transaction, request: Attach) -> Reply:
             return refusal
         if persisted is not None:
             _merge_record(tx, persisted, request.member.id)
+            # Otherwise the migrations that the store has forgotten would run a second time (R85).
             _note_migrated(tx, record, persisted)  # mutant: R85 merge
     attached = _attached_member(tx, _with_agreed_versions(tx, request), known)
     tx.replace_member(known, attached)
@@ -98,6 +99,7 @@ def _would_leave_members_behind(
     state requires.
     """
     acting, members = persisted.acting, tx.state.members.values()
+    # Restoring the higher level would lock out a member whose peerupgrade cannot speak it (R36).
     # mutant: R36f
     if any(record.level <= member.highest_level < persisted.level for member in members):
         return True
@@ -121,6 +123,7 @@ def _attach_refusal(tx: Transaction, member: Member, known: Member | None) -> Re
         is_new_start = member.membership is MembershipState.STANDBY
         if not (is_new_start and tx.has_freed_name(known)):
             return Refused(Rule.NAME_TAKEN, tx.view, other=known)
+    # The version may have risen without an excluded member, so it must not register itself again.
     if tombstone is not None and _is_excluded(member, tombstone):  # mutant: S8
         return Refused(Rule.EXCLUDED, tx.view, tombstone=tombstone)
     return None
@@ -168,6 +171,8 @@ def _restore_record(tx: Transaction, persisted: ClusterRecord, request: Attach) 
     """
     state = tx.state
     tx.remove_all_members()
+    # The progress of hooks was lost with the record, so a migration without any progress must not
+    # be reported as missed (R87).
     state.record = replace(persisted, master="", first_migrated_from=None)  # mutant: R87 wipe
     state.master_token, state.stopped = "", persisted.awaited
     tx.begin_quarantine(request.quarantine_ms)
@@ -196,6 +201,7 @@ def _merge_record(tx: Transaction, persisted: ClusterRecord, node_id: str) -> No
     """
     record = tx.state.record
     assert record is not None
+    # Only a saved state that is ahead of the store's shows a loss, and has anything to restore.
     if not is_ahead(persisted, record):  # mutant: R17
         return
     newest, other = record, persisted

@@ -25,6 +25,7 @@ def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
         return untrusted
     state, record = tx.state, tx.state.record
     assert record is not None
+    # The master has chosen these members by a record that may have been paused or aborted since.
     if request.token and request.revision != record.revision:  # mutant: R2s
         return Conflict(tx.view)
     for node_id in request.ids:
@@ -34,6 +35,7 @@ def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
         if held is None and member is None:
             return NotMember(tx.view)
     missing = [node_id for node_id in request.ids if node_id not in state.slots]
+    # Members that are down for any reason count, or too few nodes would be left to serve (R29).
     if missing and len(_down_members(tx) | set(missing)) > request.budget:  # mutant: R29b
         return Refused(Rule.BUDGET_SPENT, tx.view, other=state.members[missing[0]])
     # An operator's tool starts over, so earlier reports prove nothing from now on. A rollout relies
@@ -58,6 +60,7 @@ def return_slot(tx: Transaction, request: ReturnSlot) -> Reply:
         slot, member = state.slots.get(node_id), state.members.get(node_id)
         if slot is None:
             return Refused(Rule.NO_SLOT, tx.view)
+        # If a slot were returned early, the next node could go down while this one is still down.
         if not _may_be_returned(tx, slot, member, request):  # mutant: R29
             return Refused(Rule.SLOT_IN_USE, tx.view, other=member)
     for node_id in request.ids:
@@ -79,6 +82,7 @@ def _may_be_returned(
         return True  # it counts as down even without the slot
     is_up = is_healthy(member.health) or bool(request.token)  # a rollout looks at that itself
     was_down = is_up and (slot.was_away or member.incarnation != slot.incarnation)
+    # A member that has not gone down since it got the slot may be just about to (R29).
     # mutant: R29a
     return not is_unconfirmed(tx.state.record, member) and (
         was_down or outcome is SlotOutcome.UNUSED

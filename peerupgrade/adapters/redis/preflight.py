@@ -169,9 +169,8 @@ def silent_losses(facts: ServerFacts, down_after_s: float = inf) -> list[ServerP
     A node logs them as it connects to each server that takes part in electing the master.
     `down_after_s` is the silence after which Sentinels replace the server.
     """
-    # mutant: isolation
     losses = _isolation(facts, down_after_s) if facts.connected_replicas else []
-    if facts.needs_replicas and facts.version < _COUNTS_REPLICAS:  # mutant: script replicas
+    if facts.needs_replicas and facts.version < _COUNTS_REPLICAS:
         losses.append(
             ServerProblem(
                 "warning",
@@ -182,7 +181,7 @@ def silent_losses(facts: ServerFacts, down_after_s: float = inf) -> list[ServerP
         )
     # No key with data expires, so the `volatile-*` policies lose none; see `_lock_eviction`.
     spares_data = facts.maxmemory_policy.partition("-")[0] in ("", "noeviction", "volatile")
-    if facts.maxmemory_bytes > 0 and not spares_data:  # mutant: eviction
+    if facts.maxmemory_bytes > 0 and not spares_data:
         losses.append(
             ServerProblem(
                 "error",
@@ -210,7 +209,7 @@ def problems(facts: ServerFacts, down_after_s: float = inf) -> list[ServerProble
             )
         )
     flaws += silent_losses(facts, down_after_s) + _minority(facts) + _lock_eviction(facts)
-    if facts.appendonly is False:  # mutant: no log
+    if facts.appendonly is False:
         flaws.append(
             ServerProblem(
                 "warning",
@@ -218,7 +217,7 @@ def problems(facts: ServerFacts, down_after_s: float = inf) -> list[ServerProble
                 "set appendonly yes and appendfsync always",
             )
         )
-    elif facts.appendfsync not in ("always", ""):  # mutant: lazy log
+    elif facts.appendfsync not in ("always", ""):
         flaws.append(
             ServerProblem(
                 "warning",

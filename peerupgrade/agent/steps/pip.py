@@ -115,8 +115,10 @@ class Pip:
                 self._marker.unlink()
                 return f"{wanted} in {self._venv}, as it was before"
             repairs = self._marker.exists()  # an earlier release has left half of a version
+            # A failed installation is undone from this copy, which needs no package index.
             # mutant: pip copy
             await asyncio.to_thread(self._copy.take, f"{self._package}=={context.before}")
+            # If the agent dies while pip runs, the marker shows that the installation is partial.
             _write(self._marker, context.before)  # mutant: pip marker
         try:
             async with self._pip:

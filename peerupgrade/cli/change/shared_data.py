@@ -252,7 +252,6 @@ async def _delete_orphaned(
         records = counted(count, "record")
         print_message(f"no member can read {records} of {collection!r} in format {format_}")
     print_message("a program that is stopped, or an older release, may still need them")
-    # mutant: delete consent
     if not (yes or is_confirmed("Delete them permanently?", may_ask=not target.as_json)):
         print_message("nothing was changed")
         return True
@@ -377,7 +376,6 @@ async def _resolve(
     by: str,
     target: Target,
 ) -> None:
-    # mutant: given key
     resolved = await client.resolve_parked(collection=collection, key=key, action=action, by=by)
     target.print_outcome(client, f"{plain(resolved.count)} parked records {_RESOLVED[action]}")
     if resolved.keys:

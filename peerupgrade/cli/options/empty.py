@@ -32,10 +32,9 @@ def check_not_empty(words: Sequence[str], option: str | None, value: str) -> Non
         ConfigError: The value is empty, and its default would choose what is destroyed.
     """
     if option in _SELECTING:
-        # mutant: empty option
         is_missing = not value.strip() and _given(words).isdisjoint(_SELECTING[option])
     else:  # the key of a record may consist of blanks
-        is_missing = not value and option in (None, "--key")  # mutant: empty key
+        is_missing = not value and option in (None, "--key")
     if is_missing and any(" ".join(words[:count]) in _DESTROYING for count in (1, 2)):
         raise ConfigError(
             f"{option or 'an argument'} is empty, so nothing was changed",

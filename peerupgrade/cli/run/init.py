@@ -100,7 +100,7 @@ def init(  # noqa: PLR0913 - each is an option
     settings = directory.resolve() / "peerupgrade.toml"
     unit = settings.with_name("peerupgrade.service")
     for path in (settings, unit):
-        if path.exists():  # mutant: init file
+        if path.exists():
             raise ConfigError(f"{path} exists", hint="name another directory, or remove it")
     default = {"name": host_name()}
     is_fed = _has_input()

@@ -53,27 +53,26 @@ def start_over(
     from peerupgrade.settings import check_name
 
     for name in ("PEERUPGRADE_STORE", "PEERUPGRADE_STORE_FILE"):
-        if variable(name):  # mutant: store variable
+        if variable(name):
             raise RefusedError(
                 f"{name} names an external store, which this command never touches",
                 hint="to delete a local cluster, unset that variable",
             )
     if config or not cluster:
         cluster = _configured_cluster(cluster, config)
-    check_name("cluster", cluster)  # mutant: cluster name
+    check_name("cluster", cluster)
     directory = cluster_directory(cluster)
     if not directory.is_dir():
         others = [entry.name for entry in directory.parent.glob("*") if entry.is_dir()]
         choice = f"; with --cluster, choose from: {join_names(others)}" if others else ""
         print_message(f"there is no local cluster {cluster!r}, so nothing was deleted{choice}")
         return ExitCode.OK
-    if not yes:  # mutant: question
+    if not yes:
         with stopped_local_cluster(directory) as nodes:
             question = f"Delete {_describe(directory, nodes)}?"
-        if not is_confirmed(question):  # mutant: answer
+        if not is_confirmed(question):
             print_message("nothing was deleted")
             return ExitCode.FAILURE
-    # mutant: late node
     with stopped_local_cluster(directory) as nodes:  # a node may have started during the question
         delete_cluster(directory)
     print_message(
@@ -94,7 +93,7 @@ def _configured_cluster(given: str, file: str | None) -> str:
 
     settings = read_configuration({"cluster": given}, file)
     cluster: str = settings.value("cluster")
-    if settings.value("store"):  # mutant: store setting
+    if settings.value("store"):
         raise RefusedError(
             f"the settings give cluster {cluster!r} an external store, which this command never"
             " touches",
@@ -102,7 +101,7 @@ def _configured_cluster(given: str, file: str | None) -> str:
         )
     if state_dir := settings.value("state_dir"):
         own = Path(state_dir).resolve()
-        if not own.is_relative_to(cluster_directory(cluster).resolve()):  # mutant: state_dir
+        if not own.is_relative_to(cluster_directory(cluster).resolve()):
             raise RefusedError(
                 f"the settings keep cluster {cluster!r} in the state_dir {own}, which may hold"
                 " other files, so nothing was deleted",

@@ -85,16 +85,14 @@ def with_caution(
         return doubt_about(ahead) if way.act in _GOES_ON and not way.condition else ""
 
     for blocker in _with_remedy_to_stop(blockers, snapshot):
-        # mutant: R80 last
         ways = [way for way in blocker.ways if not _does_harm(way, snapshot, liveness)]
         if goes_back and liveness.is_alive(blocker.subject):  # the last host may be the cause
             dropped = (way for way in blocker.ways if way.act == Act.SKIP and way not in ways)
             ways += [way.only(If.VICTIM) for way in dropped]
         if is_spreading and doubt_about(ahead):  # an exclusion would remove what holds it back
-            # mutant: R80 gone
             ways = [ROLL_BACK if way.act == Act.EXCLUDE else way for way in ways]
         ways = [_with_outage_named(way, snapshot) for way in ways]
-        risky = [way for way in ways if doubt(way)]  # mutant: R80 spread
+        risky = [way for way in ways if doubt(way)]
         ways = [way for way in ways if way not in risky]
         ways += [way.only(If.TRUSTED) if way.act in _GOES_ON else ROLL_OUT_FIX for way in risky]
         if why := doubt(blocker.ways[0]):
@@ -120,7 +118,7 @@ def _with_remedy_to_stop(
     if not has_rollout(snapshot) or not groups.names_where(snapshot, _is_troubled):
         return blockers
     failed = failing_with_older(snapshot, rollback_target(snapshot))
-    if not failed:  # mutant: R80 older
+    if not failed:
         return blockers
     stop = end_rollback_early(snapshot).only(If.OLDER_BROKEN)
     goes_back, has_more = snapshot.record.rollout.takes_all_back, bool(pending_names(snapshot))
@@ -179,7 +177,7 @@ def _does_harm(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
     if way.act == Act.SKIP and rollout is not None and rollout.kind is RolloutKind.DOWNGRADE:
         # A lower acting version needs every member's answer, so the rollback would stall.
         must_answer = rollout.version < snapshot.record.acting or not snapshot.record.is_settled
-        if must_answer and not all(map(liveness.is_alive, way.nodes)):  # mutant: R80 skip
+        if must_answer and not all(map(liveness.is_alive, way.nodes)):
             return True
     return _takes_last(way, snapshot, liveness)
 

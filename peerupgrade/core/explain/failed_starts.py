@@ -22,7 +22,7 @@ from peerupgrade.core.reasons.member_reasons import below_acting
 def mutual_waiters(snapshot: Snapshot, is_alive: Callable[[str], bool]) -> list[str]:
     """Return the members whose startups wait for peers, if no other startup can end that wait."""
     starting = [one for one in groups.members_where(snapshot, _is_closed) if is_alive(one.id)]
-    are_waiting = all(one.process.waits_for_peers for one in starting)  # mutant: slow peer
+    are_waiting = all(one.process.waits_for_peers for one in starting)
     return [one.id for one in starting] if are_waiting and len(starting) > 1 else []
 
 

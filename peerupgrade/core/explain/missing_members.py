@@ -91,7 +91,7 @@ def _for_the_dead(blocker: Blocker) -> Blocker:
         return blocker
     commands = (way for way in blocker.ways if not way.words)
     ways = dict.fromkeys((start(blocker.subject), exclude(blocker.subject), *commands))
-    return replace(blocker, ways=tuple(ways))  # mutant: R80 dead
+    return replace(blocker, ways=tuple(ways))
 
 
 def last_heard_ms(member: Member, gossip: GossipView | None, now_ms: int) -> int:

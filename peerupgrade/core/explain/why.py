@@ -98,7 +98,6 @@ def explain(
         ]
     if any(one.code is store_refuses.code for one in own):  # it may refuse further nodes, too
         blockers = [one for one in blockers if one.code is not forming.code]
-    # mutant: R80 store
     if outage := [one for one in own if one.code is store_unreachable.code]:
         # All else is known from before the outage, or follows from it. No command works meanwhile.
         ways = (wait("wait until the store answers again"),)
@@ -267,7 +266,7 @@ def _firmer(blocker: Blocker, now_ms: int) -> Blocker:
     if not (has_lasted and first.act == Act.WAIT and others):
         return blocker
     ways = (way.only(If.ALWAYS) if way.condition == If.LASTS else way for way in others)
-    return replace(blocker, ways=tuple(ways))  # mutant: R81 lasts
+    return replace(blocker, ways=tuple(ways))
 
 
 def _calmer(blocker: Blocker) -> Blocker:
@@ -300,7 +299,7 @@ def with_consistent_advice(
         first, *others = blocker.ways
         if blocker.code is under_way.code and not can_wait:
             first = SEE_OTHERS
-        first = wait() if first == NO_ACTION else first  # mutant: R81 no action
+        first = wait() if first == NO_ACTION else first
         shown.append(replace(blocker, ways=(first, *others)))
     return shown
 

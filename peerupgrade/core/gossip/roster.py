@@ -24,6 +24,7 @@ def supersedes(new: Heartbeat, known: Heartbeat) -> bool:
     with a higher number. With equal numbers, the worse condition counts, such as failed over alive,
     until the node refutes it with a higher number.
     """
+    # Packets arrive in any order, so old gossip must not revive a dead node or accuse a living one.
     return _order(new) > _order(known)  # mutant: heartbeat
 
 
@@ -49,7 +50,7 @@ def as_implied(heartbeat: Heartbeat, record: ClusterRecord | None) -> Heartbeat:
     version = settled_version(record)
     if not version or heartbeat.operating in ("", version):
         return heartbeat
-    follows = heartbeat.condition is Condition.ALIVE and not heartbeat.lags  # mutant: gossip lags
+    follows = heartbeat.condition is Condition.ALIVE and not heartbeat.lags
     return replace(heartbeat, operating=version) if follows else heartbeat
 
 

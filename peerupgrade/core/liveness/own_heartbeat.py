@@ -73,7 +73,6 @@ class OwnHeartbeat:
         last, record = own.switch.last, own.newest_record
         operating = str(last.version) if me.operating and last is not None else me.operating
         # An ephemeral node serves on without the store, so its peers still need its announcements.
-        # mutant: gossip uncounted
         if me.announced == own.process.announced and self._is_shown(operating, me, record):
             return []
         self._told = ()
@@ -81,7 +80,7 @@ class OwnHeartbeat:
 
     def _is_shown(self, operating: str, me: Heartbeat, record: ClusterRecord | None) -> bool:
         """True if every node that knows `me` and the record shows this operating version."""
-        if self.gossip.roster.older and me.operating != operating:  # mutant: gossip older
+        if self.gossip.roster.older and me.operating != operating:
             return False
         return as_implied(me, record).operating == operating
 
@@ -91,7 +90,7 @@ class OwnHeartbeat:
         if record is None or record.is_settled:
             return -inf
         patience_s = _CONFIRMED_S + _CONFIRMED_PER_NODE_S * len(roster.present)
-        return self._raise_began_s + patience_s  # mutant: gossip unsettled
+        return self._raise_began_s + patience_s
 
     @property
     def _raise_began_s(self) -> float:

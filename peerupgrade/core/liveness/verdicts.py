@@ -108,6 +108,7 @@ def judge(snapshot: Snapshot, evidence: Evidence = NO_EVIDENCE, called_ms: int =
         member = snapshot.members.get(name)
         if member is None:
             continue
+        # With gossip alone, a closed port would make a healthy member look dead (R55).
         if asks_store and member.check_in_ms:  # mutant: R55 store
             verdict = _by_both(member, snapshot.now_ms, evidence, is_late=name in late)
         else:
@@ -164,6 +165,7 @@ def _by_both(member: Member, now_ms: int, evidence: Evidence, *, is_late: bool) 
     seen_ms, serves = member.seen_at_ms, member.membership is MembershipState.SERVING
     # If the member has checked in since gossip lost it, the fault is with gossip.
     is_lost = evidence.lost_at_ms.get(member.id, 0) > seen_ms  # mutant: R55 gossip
+    # No member can check in during an outage of the store, so silence counts only from its end.
     if _is_overdue(member, max(seen_ms, evidence.store_since_ms), now_ms):  # mutant: R55 outage
         if is_lost:  # two witnesses agree, so there is no need to wait for more missed check-ins
             return _by_gossip(member.id, evidence)

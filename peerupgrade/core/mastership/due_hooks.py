@@ -122,4 +122,5 @@ class DueHooks:
 
 def _upgrade_job(record: ClusterRecord) -> Job | None:
     """Return the hooks of the upgrade, unless they are paused or must wait for an open note."""
+    # A migration that the store has lost may have run already, so an operator decides (R85).
     return None if record.is_job_paused or record.open_notes else record.job  # mutant: R85 waits

@@ -231,6 +231,8 @@ class Mastership:
             return self.resign(now, self.ttl_s / 3)
         self.phase = ElectionPhase.HOLDING
         self.epoch = self.epoch_known = reply.epoch
+        # No other node has taken the role that this one gave up, so it stays for a while instead of
+        # handing over again and again.
         if self._made_way_epoch:  # mutant: R75 stays
             self._stays_until_s = now + self.ttl_s
         # The first heartbeat goes out at once, unless the claim was so slow that extensions began.
@@ -268,6 +270,7 @@ class Mastership:
 
     def must_step_down(self, now: float) -> bool:
         """True if this node is master, and its lock has expired or is about to."""
+        # Once the lock has expired, another master may run the same hooks and jobs.
         return self.holding and self._is_expiring(now)  # mutant: step-down
 
     def hand_over(self, now: float, successor: str = "") -> list[Effect]:
@@ -322,6 +325,7 @@ class Mastership:
 
     def _has_quorum(self) -> bool:
         store = self._votes.get(0)
+        # A master can do nothing without the store, so the other servers' votes are not enough.
         if store is None or not store.granted:  # mutant: store vote
             return False
         return sum(vote.granted for vote in self._votes.values()) >= quorum(self.servers)

@@ -73,6 +73,7 @@ class JobHolding:
         if request.epoch and (lock is None or lock.extension != request):
             return  # the lock has been released since
         if isinstance(reply, JobHeld) and reply.epoch and reply.view.record is not None:
+            # Once the offer is withdrawn, the job must end here, so that it can move (R90).
             term = reply.view.record.epoch if reply.is_offered else 0  # mutant: R90 withdrawn
             lock = HeldLock(
                 replace(request, epoch=reply.epoch),
@@ -97,6 +98,8 @@ class JobHolding:
         """
         effects, kept = list[Effect](), {}
         for name, lock in self.locks.items():
+            # If the lock were released while its job still ran, another node would begin that job,
+            # too.
             # mutant: R90 ending, R90 stale
             if name not in running or running[name] > lock.extension.epoch:
                 effects.append(self._call(now, replace(lock.extension, ttl_ms=0)))

@@ -50,6 +50,7 @@ class JobOffers:
             return JobOffers(_calls=self._calls)
         locks = snapshot.job_locks.items()
         locked = frozenset(name for name, lock in locks if snapshot.now_ms < lock.until_ms)
+        # A job that the previous master has offered may still run under its own lock (R90).
         return JobOffers(epoch, elsewhere=locked, _calls=self._calls)  # mutant: R90 earlier
 
     def is_clear_of(self, plan: JobPlan) -> bool:
@@ -65,6 +66,7 @@ class JobOffers:
 
         Without `may_add`, only the jobs that were offered before in this term are.
         """
+        # A job that the master runs itself would otherwise begin on a second node.
         wanted = {  # mutant: R90 own
             job: barred
             for job, barred in plan.offers.items()
@@ -88,4 +90,6 @@ class JobOffers:
         self._is_pending, self._polls_s = False, now + RETRY_S
         self._is_confirmed = isinstance(reply, JobsOffered)
         if isinstance(reply, JobsOffered):
+            # A job that is no longer offered may still be ending elsewhere until its lock is
+            # released.
             self.elsewhere = frozenset((*self._sent, *reply.locked))  # mutant: R90 locked

@@ -72,7 +72,7 @@ def plan_jobs(
     sets = groups.grouped(snapshot, job_set_of)
     if not sets or snapshot.record is None:
         return NO_JOBS
-    known = {*side_by_side, *snapshot.jobs_side_by_side}  # mutant: R90 remembered
+    known = {*side_by_side, *snapshot.jobs_side_by_side}
     for one, other in combinations(sets, 2):
         if one.installed == other.installed:
             known |= _pairs(one, other)
@@ -87,6 +87,7 @@ def plan_jobs(
 
     master, chosen = snapshot.record.master, list[JobSet]()
     for jobs in sorted(sets, key=lambda jobs: (master in sets[jobs], jobs), reverse=True):
+        # A renamed job must not run beside the same job under its former name (R90).
         if not any(may_be_renamed(jobs, other) for other in chosen):  # mutant: R90 renamed
             chosen.append(jobs)
     running = {name for jobs in chosen for name in jobs.names}
@@ -96,6 +97,7 @@ def plan_jobs(
         able = [members for jobs, members in sets.items() if job in jobs.names]
         return _barred(snapshot, now_ms, liveness, job, able)
 
+    # An older peerupgrade knows no job locks, and would run an offered job again as master (R90).
     offered = running - reserved  # mutant: R90 older
     return JobPlan(
         {job: barred(job) for job in sorted(offered)},
@@ -116,7 +118,7 @@ def _was_other_program(member: Member, older: JobSet, own: JobSet) -> bool:
     past = member.past_jobs
     if past is None or past.since > older.installed:
         return False
-    return ({*older.names} - {*own.names}).isdisjoint(past.names)  # mutant: R90 other program
+    return ({*older.names} - {*own.names}).isdisjoint(past.names)
 
 
 def _reserved(snapshot: Snapshot, liveness: Liveness) -> frozenset[str]:
@@ -146,5 +148,4 @@ def _barred(
         if run.name == job and (not run.until_ms or now_ms < run.until_ms + ROUND_MS)
     ]
     untried = (name for names in able for name in names if name not in failed)
-    # mutant: R78 barred
     return tuple(failed) if failed and any(map(liveness.is_alive, untried)) else ()

@@ -44,7 +44,7 @@ class _Failures(Struct, frozen=True):
 
     @property
     def is_over_at_s(self) -> float:
-        return self.again_s + min(_STEADY_S + 2 * self.longest_s, _STEADY_S_MAX)  # mutant: R78 slow
+        return self.again_s + min(_STEADY_S + 2 * self.longest_s, _STEADY_S_MAX)
 
 
 @dataclass(slots=True)
@@ -80,7 +80,7 @@ class JobRuns:
     def follow(self, now: float) -> None:
         """Note which jobs work again."""
         for name, row in self._failures.items():
-            if now >= row.is_over_at_s:  # mutant: R78 recovered
+            if now >= row.is_over_at_s:
                 self._forget_failures(name)
                 self._note(name, JobState.RUNNING, row.again_s)
 

@@ -62,13 +62,17 @@ def exclusion_times_ms(snapshot: Snapshot, since_ms: int) -> list[int]:
 def _due(snapshot: Snapshot, since_ms: int) -> Iterator[tuple[Member, int]]:
     master = snapshot.record.master if snapshot.record is not None else ""
     for member in snapshot.members.values():
+        # A member that is away means to return. Excluding it would let a rollout take down another
+        # member in its place (R29).
         if (  # mutant: R7c
             member.lease_ms
             and member.membership is not MembershipState.AWAY
             and member.id != master
         ):
+            # Without this, each new master would give a dead member the time of another lease.
             was_missed = member.missed_at_ms >= member.lease_until_ms  # mutant: R7 masters
             from_ms = min(since_ms, member.missed_at_ms) if was_missed else since_ms
+            # After an outage or a change of master, a living member needs time to renew its lease.
             yield member, max(member.lease_until_ms, from_ms + member.lease_ms)  # mutant: R7b
 
 

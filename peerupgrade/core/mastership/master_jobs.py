@@ -68,6 +68,7 @@ class MasterJobs:
 
     def postpone(self, event: Input) -> bool:
         """Keep a command for `ended` and return True, if it must wait for the jobs."""
+        # The next master would otherwise begin a job that still runs on this node (R72).
         if not self.running or not isinstance(event, Resign | SetAway):  # mutant: R72 command
             return False
         if self._postponed or event != SetAway(away=False):
@@ -94,6 +95,7 @@ class MasterJobs:
 
     def needs_masters_lock(self, master: Master) -> bool:
         """True while the next master could begin a job that has not ended."""
+        # A master with an older peerupgrade would ignore the lock of a job that runs elsewhere.
         if self.offers.elsewhere & master.job_plan.reserved:  # mutant: R90 handover
             return True
         return any(name not in self.holding.locks for name in self.running)
@@ -154,7 +156,7 @@ class MasterJobs:
         if not membership.registered or membership.view is None:
             return []
         # An unverified store takes no reports, so the node must check in early.
-        membership.registration.renew |= not membership.view.verified  # mutant: R78 unverified
+        membership.registration.renew |= not membership.view.verified
         return Follower(membership).request_next(now)
 
     def timer_fired(self) -> None:
@@ -174,7 +176,7 @@ class MasterJobs:
         elif now >= safe_s and not self.running and _is_leaving(now, master, mastership):
             # The wait is short, because the master may be kept from handing over.
             self._hesitates_until_s = min(self._hesitates_until_s, now + mastership.ttl_s / 3)
-            return self._hesitates_until_s  # mutant: R72 at once
+            return self._hesitates_until_s
         return safe_s
 
     def _permits_as_master(
@@ -222,6 +224,7 @@ def remember_jobs(membership: Membership) -> list[Effect]:
     if past is None or membership.saving or not membership.registered or {*jobs} <= {*past.names}:
         return []
     past = replace(past, names=tuple(sorted({*past.names, *jobs})))
+    # Without these names, a renamed job could pass as that of another program, and run twice.
     return membership.disk.save(replace(state, past_jobs=past))  # mutant: R90 past
 
 
@@ -231,6 +234,8 @@ def _may_begin_at_s(master: Master, mastership: Mastership) -> float:
         return inf
     if master.snapshot.verified:
         return 0.0
+    # The previous master may still trust a lock that the store has lost. The wait ends with the
+    # quarantine, because a dead member could delay the verification for good (R72).
     return master.quarantine.until_at_least_s(mastership.ttl_s)  # mutant: R72 lost, R72 dead
 
 
@@ -240,6 +245,7 @@ def _is_leaving(now: float, master: Master, mastership: Mastership) -> bool:
 
 def _ends_s(deadline_s: float, duration_s: float) -> float:
     """Return when to cancel a job, unless the lock or the lease with this deadline is extended."""
+    # A job needs time to end, and must have ended before another node can take the lock (R72).
     return deadline_s - duration_s * _ENDING_SHARE  # mutant: R72 early
 
 

@@ -27,7 +27,7 @@ class Pauses:
         """
         until_s = now + _REFUSED.pause_s(self.refusals + 1)
         self.refusals += 1
-        self.decisions_until_s = until_s  # mutant: refused pause
+        self.decisions_until_s = until_s
         return until_s
 
 

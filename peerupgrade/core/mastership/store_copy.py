@@ -46,6 +46,8 @@ class StoreCopy:
         """
         if self.snapshot is None or not self.snapshot.now_ms:
             return False
+        # If the clock was set back, the master would otherwise exclude nobody until it has caught
+        # up.
         if read.now_ms < self.snapshot.now_ms:  # mutant: R95 master
             return True
         # If it has gone back and returned since, only the leases renewed meanwhile show that.

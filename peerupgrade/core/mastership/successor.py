@@ -83,13 +83,13 @@ def _better_members(
 
     yield from (sets[jobs] for jobs in sorted(above(own), reverse=True))
     failing = [run for run in failing_runs(master) if not run.until_ms] if master else []
-    if master is None or own is None or not failing:  # mutant: R78
+    if master is None or own is None or not failing:
         return
     tried = _tried(snapshot, min(run.since_ms for run in failing), now_ms)
     untried = groups.names_where(snapshot, _reports_runs) - tried - {master.id}
     for jobs in sorted(sets, reverse=True):
         # Such a member has the same jobs, and would not pass the role on to another program.
-        if above(jobs) == above(own):  # mutant: R78 other
+        if above(jobs) == above(own):
             yield sets[jobs] & untried
 
 
@@ -99,15 +99,15 @@ def _tried(snapshot: Snapshot, since_ms: int, now_ms: int) -> set[str]:
     runs = [(run.until_ms, run.since_ms, one.id) for one in members for run in failing_runs(one)]
     began_ms, wait_ms, tried = since_ms, ROUND_MS, set()
     for until_ms, first_ms, name in sorted(runs, reverse=True):
-        if until_ms + _GAP_MS > began_ms:  # mutant: R78 earlier
+        if until_ms + _GAP_MS > began_ms:
             tried.add(name)
-            if until_ms - first_ms < ROUND_MS:  # mutant: R78 round
-                began_ms = min(began_ms, first_ms)  # mutant: R78 circle
+            if until_ms - first_ms < ROUND_MS:
+                began_ms = min(began_ms, first_ms)
             else:  # that member has ended the previous round
-                wait_ms = min(2 * (until_ms - first_ms), _ROUND_MS_MAX)  # mutant: R78 doubles
-    return tried if now_ms < since_ms + wait_ms else set()  # mutant: R78 stuck
+                wait_ms = min(2 * (until_ms - first_ms), _ROUND_MS_MAX)
+    return tried if now_ms < since_ms + wait_ms else set()
 
 
 def _reports_runs(member: Member) -> bool:
     """False for an older release, which would keep the role although its job fails, too."""
-    return member.process.runs is not None  # mutant: R78 older
+    return member.process.runs is not None

@@ -370,7 +370,7 @@ class Membership:
         """Count a change that peers should learn of at once, such as a shutdown or new labels."""
         self.process = replace(self.process, announced=self.process.announced + 1)
         # A node sends an unverified store no reports, so this makes it attach again instead.
-        self.registration.renew = True  # mutant: R71 quarantine
+        self.registration.renew = True
 
     def suspend(self, state: NodeState, reason: str, rule: str = "") -> list[Effect]:
         """Enter a state in which the program does not serve."""

@@ -285,6 +285,7 @@ class Registration:
         self.refused_at = record_mark(view)
         if isinstance(request, Admit):
             self.admit_again = _is_outdated(request, config)
+            # The refusal was about the previous software, so it says nothing about the new one.
             if self.admit_again:  # mutant: R32
                 self.refused_at = NO_MARK
 

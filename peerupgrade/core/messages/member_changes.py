@@ -29,6 +29,7 @@ def with_changes(snapshot: Snapshot, changes: Sequence[MemberChanged]) -> Snapsh
         else:
             members[change.id] = change.member
         stopped.pop(change.id, None)
+        # The master must know that the node is expected back, or a raise would lock it out (R70).
         if change.stopped is not None:  # mutant: R70 broadcast
             stopped[change.id] = change.stopped
         slot = slots.get(change.id)

@@ -47,7 +47,7 @@ class KnownMembers:
             return
         # An ephemeral node keeps serving while it registers again, as after an outage (R53).
         is_rejected = record is not None and is_below_acting(record, member)
-        if known is not None and member.ephemeral and not is_rejected:  # mutant: R71 ephemeral
+        if known is not None and member.ephemeral and not is_rejected:
             member = replace(member, operating=member.operating or known.operating)
         elif member.membership is MembershipState.STANDBY:
             member = replace(member, operating=None)
@@ -69,7 +69,7 @@ class KnownMembers:
         if may_lack:
             self._lost_writes_ms = snapshot.now_ms
         for name in self.members.keys() - snapshot.members.keys() - self.forgotten:
-            is_kept = may_lack and name not in self.down_ms  # mutant: R71 forgotten
+            is_kept = may_lack and name not in self.down_ms
             if is_kept and name not in snapshot.excluded:
                 self.forgotten.add(name)
             else:
@@ -89,13 +89,13 @@ class KnownMembers:
         self._lost_writes_ms = min(self._lost_writes_ms, now_ms)
         for name, at_ms in checked_in_ms.items():
             if known := self.members.get(name):
-                changed_ms = min(known.changed_at_ms, now_ms)  # mutant: R95 peer
+                changed_ms = min(known.changed_at_ms, now_ms)
                 self.members[name] = replace(
                     known, checked_in_at_ms=at_ms, changed_at_ms=changed_ms
                 )
             if name in self.down_ms:  # after a failover, the store's clock may be behind
                 self.down_ms[name] = min(self.down_ms[name], now_ms)
-                if at_ms > self.down_ms[name]:  # mutant: R71 revived
+                if at_ms > self.down_ms[name]:
                     del self.down_ms[name]
 
     def judge(self, names: Collection[str], snapshot: Snapshot, evidence: Evidence) -> None:

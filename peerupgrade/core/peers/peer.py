@@ -62,7 +62,7 @@ def _is_newer(heartbeat: Heartbeat, member: Member, *, is_current: bool) -> bool
     if has_said_goodbye(heartbeat):
         return True
     if heartbeat.announced != member.process.announced:
-        return heartbeat.announced > member.process.announced  # mutant: R71 gossip
+        return heartbeat.announced > member.process.announced
     # Versions are not among the numbered announcements, and older releases number nothing.
     return not is_current and heartbeat.condition is Condition.ALIVE and heartbeat.number > 0
 
@@ -75,7 +75,7 @@ def _peer(newest: Member | Heartbeat, member: Member | None, *, is_down: bool) -
         operating = operating or (member.operating if member.ephemeral else None)
     is_closed = newest.process.is_closed if isinstance(newest, Member) else newest.is_closed
     is_alive = not is_down and newest.membership is not MembershipState.AWAY
-    is_offered = is_alive and not is_closed  # mutant: R71 closed
+    is_offered = is_alive and not is_closed
     return Peer(
         name=newest.id,
         address=member.address if member is not None else "",

@@ -193,7 +193,7 @@ class PeerList:
         # store connection and its gossip may both be too young to have given it up.
         if is_first:
             lost = {name: ms for name, ms in evidence.lost_at_ms.items() if name in evidence.failed}
-            evidence = replace(evidence, store_since_ms=0, lost_at_ms=lost)  # mutant: R71 first
+            evidence = replace(evidence, store_since_ms=0, lost_at_ms=lost)
         names = request.ids if isinstance(request, ReadCheckIns) else self._silent(evidence)
         self._known.judge(names, replace(self._snapshot, now_ms=self._store_ms(now)), evidence)
 

@@ -98,6 +98,7 @@ class Code:
         return self.mentions(*names)
 
     def _use(self, module: str) -> None:
+        # Code in other modules is not searched, so it may copy any column.
         self._is_obscure |= not _is_harmless(module)  # mutant: helper
 
     def _search(self, value: Any) -> None:
@@ -121,6 +122,7 @@ class Code:
             self._search([value.value, type(value)] if isinstance(value, Enum) else [*value])
             self._search([one for name, one in vars(value).items() if not name.startswith("_")])
         elif isinstance(value, ModuleType):
+            # A function of that module may copy a column without naming it here.
             self._use(value.__name__)  # mutant: helper module
         else:
             self._use(getattr(value, "__module__", None) or type(value).__module__)
@@ -128,7 +130,7 @@ class Code:
                 self._search(repr(value))  # such as F("price")
 
     def _search_methods(self) -> None:
-        """Search the methods of constants that the code names, and any further methods they name."""
+        """Search the methods of constants that the code names, and the methods that those name."""
         searched: set[tuple[type, str]] = set()
         while named := {
             (kind, name): attribute
@@ -147,11 +149,13 @@ class Code:
                 self._drops += statement
             else:
                 self._words.update(_WORD.findall(statement))
+                # A statement such as `SELECT *` can copy a column without naming it.
                 self._is_obscure |= bool(_NAMELESS_SQL.search(statement))  # mutant: nameless SQL
 
     def _search_code(self, code: CodeType, variables: dict[str, Any]) -> None:
         self._search(code.co_names)
         self._search([getattr(settings, name, None) for name in code.co_names if name.isupper()])
+        # Code that computes the names of fields can copy a column without naming it.
         self._is_obscure |= any(map(_NAMELESS_PYTHON.fullmatch, code.co_names))  # mutant: nameless
         for constant in code.co_consts:
             if isinstance(constant, CodeType):
@@ -161,9 +165,11 @@ class Code:
         for step, following in pairwise(dis.get_instructions(code)):
             if step.opname == "IMPORT_NAME":
                 module = sys.modules.get(step.argval) or ModuleType(step.argval)
+                # An import inside a function is not among its globals, but may copy a column, too.
                 # mutant: import
                 self._search(None if following.opname == "IMPORT_FROM" else module)
             elif step.opname == "IMPORT_FROM":
+                # The same holds for a single name that the function imports.
                 self._search(_constant_or_whole(module, step.argval))  # mutant: import from
             elif step.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
                 attribute = following.argval if following.opname == "LOAD_ATTR" else ""
@@ -187,5 +193,6 @@ def _is_harmless(module: str) -> bool:
 
 def _has_methods(model: Any) -> bool:
     """Return whether a model keeps code of the project even in a migration."""
+    # A method of a base class or a manager may copy a column that the migration never names.
     classes = (*model.bases, *dict(model.managers).values())  # mutant: model method
     return any(not getattr(one, "__module__", "django.").startswith("django.") for one in classes)

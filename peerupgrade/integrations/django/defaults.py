@@ -159,7 +159,7 @@ class _Editor(BaseDatabaseSchemaEditor):
         elif is_shared and old.null and not new.null:
             default = self._default_of(new) or default
             if is_token(new) and type(old) is type(new):
-                self.fill(model, new)  # mutant: early token
+                self.fill(model, new)
                 if self.connection.vendor == "postgresql":
                     self.connection.check_constraints()  # pending checks would forbid ALTER TABLE
         with self._keeping(model, new, default):
@@ -170,7 +170,6 @@ class _Editor(BaseDatabaseSchemaEditor):
         # A function call, such as gen_random_uuid(), is the project's own default, and may give
         # each row another value.
         is_call = re.match(r"[\w.]+\(", default)
-        # mutant: unique default
         must_differ = (new.unique and not old.unique) or (is_token(new) and not is_token(old))
         return is_retyped or bool(must_differ and not is_call)
 
@@ -195,7 +194,7 @@ class _Editor(BaseDatabaseSchemaEditor):
         return []
 
     def foresee(self, model: Any, field: Any, is_gone: Callable[[str], bool]) -> list[Dependent]:
-        """Return the restrictions that would block `abandon`, except those that are removed first."""
+        """Return the restrictions that would block `abandon`, except those removed before it."""
         place = Place(model._meta.db_table, field.column)
         with_null, with_default = (
             [one for one in restrictions(self.connection, place, sql) if not is_gone(one.name)]
@@ -216,7 +215,7 @@ class _Editor(BaseDatabaseSchemaEditor):
 
     def fill(self, model: Any, field: Any) -> None:
         """Replace NULL by the default. Unlike Django, give each row its own token."""
-        if is_token(field) or not (field.is_relation or _samples(field)):  # mutant: own token
+        if is_token(field) or not (field.is_relation or _samples(field)):
             rows = models.QuerySet(model, using=self.connection.alias)
             rows = rows.filter(**{f"{field.name}__isnull": True})
             for key in rows.order_by().values_list("pk", flat=True):

@@ -122,7 +122,7 @@ def _refusal(findings: list[PlannedHazard], hastened: list[Postponed]) -> Iterat
     yield "These operations would break the release that is running. Nothing was changed."
     for remedy, alike in groupby(findings, lambda one: one.hazard.remedy):
         yield from (*dict.fromkeys(f"  {one}" for one in alike), f"    {remedy}")
-    if any(is_noop(one.operation) for one in findings):  # mutant: skip setting
+    if any(is_noop(one.operation) for one in findings):
         # `MIGRATION_STAGES_OVERRIDE` is not offered here, because it would let every other
         # installation skip the release, too.
         yield "Or stop the old release, and run plain `migrate`."

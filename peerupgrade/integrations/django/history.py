@@ -126,6 +126,7 @@ class History(MigrationLoader):
 
     def may_affect(self, code: Postponed, key: Key) -> bool:
         """Return whether waiting code or SQL may use the same data as a later migration."""
+        # Code and SQL do not declare their columns, so a later migration could drop one they read.
         if not is_opaque(code.operation):  # mutant: code first
             return False
         return code.key in self.ancestors(key) or key[0] in dict(self.ancestors(code.key))

@@ -64,6 +64,7 @@ def _statements(connection: Any, field: Any, original: Any, *, is_deleted: bool)
     names = (field.model._meta.db_table, field.column, target.model._meta.db_table, target.column)
     table, column, other, key = map(connection.ops.quote_name, names)
     change = f"UPDATE {table} SET {column} = NULL"
+    # Other rows only lose their reference, because deleting them would lose data.
     # mutant: orphans
     if is_deleted and (not original.null or original.remote_field.on_delete is models.CASCADE):
         change = f"DELETE FROM {table}"

@@ -195,6 +195,7 @@ def _mapped_places(models: Iterable[Any]) -> dict[Place, str]:
 
 
 def _still_mapped(names: Iterator[str]) -> Wait | None:
+    # Django selects every field of a model, so all its queries would fail after the drop.
     if name := next(names, ""):  # mutant: mapped field
         return Wait(f"it removes {name}, which this release still has", needs_operator=True)
     return None
@@ -290,11 +291,14 @@ def apply(database: str, key: Key) -> bool:
     """Apply what the database lacks of a migration. Return False if another process came first."""
     connection = connections[database]
     with migration_lock(connection) as is_held, ExitStack() as stack:
+        # Without the lock, several members could apply the same data migration twice.
         if not is_held:  # mutant: migration lock
             return False
         history = History(connection)
         history.check_consistent_history(connection)
         if operations := [one for one in history.waiting() if one.key == key]:
+            # This release would rebuild the table from its older models, and lose the newer
+            # columns.
             if _overtaken(history, operations):  # mutant: newer table
                 return False
             history.finish(operations, partial(limit_waits, connection, stack, "apply_start"))

@@ -232,6 +232,8 @@ class _Rehearsal:
             if not is_opaque(step) or copied(place, migration).denial in denied_copies():
                 return False
             follows_app = model.app_label in dict(self._history.ancestors(key_of(migration)))
+            # If the drop of a copied column waits, the old release's writes after the copy are
+            # lost.
             # mutant: copied field
             return self._code(step).may_read(model, name, follows_app=follows_app)
 
@@ -248,6 +250,7 @@ class _Rehearsal:
             if may_copy(one.migration, one.operation) and (
                 one.row in applied or self._code(one.operation).may_write(names)
             ):
+                # A copy that runs later would overwrite what the new release has written meanwhile.
                 # mutant: late copy
                 raise _NeedError(self._history, removal.migration, operation, one)
         return []
@@ -326,7 +329,7 @@ class _Rehearsal:
         return any(overlap(own, one.subjects) for one in self.waiting)
 
     def _can_prepare(self, migration: Any, operation: Any) -> bool:
-        """Return whether an operation removes or restricts something in use, and can be postponed."""
+        """Return whether an operation removes or restricts something in use, and can wait."""
         app = migration.app_label
         model = self._model(app, operation)
         if not model or not isinstance(operation, (*REMOVALS, migrations.AlterField)):
@@ -432,6 +435,7 @@ class _Rehearsal:
         if postponed and isinstance(operation, REMOVALS) and not postponed.alias:
             return None  # a removal that waits frees no name, so its order does not matter
         loses_name = any(isinstance(one, RENAMES + REMOVALS) for one in flattened(operation))
+        # This operation may remove a name that the waiting code uses, or need that code's results.
         # mutant: skipped release
         if (loses_name or is_opaque(operation)) and (code := self._code_before(migration)):
             return code[0]

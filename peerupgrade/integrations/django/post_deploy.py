@@ -124,6 +124,7 @@ class PostDeploy:
             elif migration.release != "" and (release is None or release > installed):
                 reason = f"its release {migration.release!r} is no version that this program has"
                 waits.append(_named(migration, Wait(reason, needs_operator=True)))
+            # The operator has skipped this migration on purpose, so it must not run unasked.
             elif (release, self.name) in limits.skipped:  # mutant: skipped migration
                 reason = "its hook was skipped. Apply it with `manage.py migrate`"
                 waits.append(_named(migration, Wait(reason, needs_operator=True)))
@@ -181,6 +182,7 @@ class PostDeploy:
                 return False
             if (release := self._release(migration)) is None:
                 return migration.release == ""
+            # The hook of a later release must not run a migration that an operator has skipped.
             # mutant: skipped earlier
             return release <= version and (release, self.name) not in limits.skipped
 
@@ -208,8 +210,11 @@ class PostDeploy:
             if lacking := next((key for key in migration.needs if key not in keys), None):
                 reason = f"it needs {'.'.join(lacking)}, which is neither applied nor due"
                 wait = Wait(reason, needs_operator=True)
+            # A hindrance, such as a process of the old release, makes all due migrations wait.
             if wait := wait or hindrance:  # mutant: old process
                 waits.append(_named(migration, wait))
+            # A migration that this one needs may have failed to copy the column that this one
+            # drops.
             elif cleared.issuperset(migration.needs):  # mutant: failed copy
                 try:
                     if await self._apply(migration):

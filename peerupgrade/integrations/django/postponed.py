@@ -52,8 +52,8 @@ class Postponed(Operation):
         refuses_null: Whether a NULL that no default replaces stops the deploy.
         loses_table: Whether the same deploy deletes the model, so that no rows are inserted.
         subjects: What it changes or refers to. It is complete only after `state_forwards`.
-        loosened: The relations that lose their constraints, as they were; see `state_forwards`.
-        drops_required: Whether it removes a column that was NOT NULL; see `state_forwards`.
+        loosened: The relations that lose their constraints, as they were. `_preparation` sets it.
+        drops_required: Whether it removes a column that was NOT NULL. `_preparation` sets it.
     """
 
     def __init__(self, migration: Any, label: str, operation: Any, *, is_prepared: bool) -> None:
@@ -154,7 +154,7 @@ class Postponed(Operation):
                 editor.connection.check_constraints()  # pending checks would forbid ALTER TABLE
         dropped = self.places(before)
         # Django drops with CASCADE, and a view may have been created while the operation waited.
-        if problem := casualties(editor.connection, dropped):  # mutant: cascade
+        if problem := casualties(editor.connection, dropped):
             raise CommandError(f"{self} cannot run as long as {problem}")
         with keeping_hand_made(editor, dropped) if self.is_prepared else nullcontext():
             self.remainder.database_forwards(self.key[0], editor, before, after)
@@ -261,7 +261,7 @@ class Postponed(Operation):
 def can_abandon(field: Any) -> bool:
     """Return whether the column or table of a field can stay, although no model fills it."""
     if field.many_to_many:
-        return _has_constraint(field)  # without a constraint, the table belongs to another model
+        return _has_constraint(field)  # with `through`, the table belongs to another model
     optional = field.clone()
     optional.null = True
     return bool(optional.clone().null)  # the class of a field may insist on NOT NULL

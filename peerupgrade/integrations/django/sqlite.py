@@ -64,7 +64,7 @@ def keeping_hand_made(editor: Any, dropped: set[Place]) -> Iterator[None]:
     present = {name for _, name, *_ in _objects(connection)}
     for name, table, sql in kept:
         if table in present and name not in present:
-            editor.execute(sql, None)  # mutant: hand-made
+            editor.execute(sql, None)
 
 
 def _mentions(sql: str, name: str) -> bool:

@@ -88,7 +88,7 @@ def obstacle(connection: sa.Connection, script: Script, known: Ledger) -> str:
             continue
         for one in catalog.dependents(asking(connection), table, column):
             # An object is harmed if it also covers other columns, or if only CASCADE would drop it.
-            is_harmed = (column and one.is_composite) or not one.goes_along  # mutant: new view
+            is_harmed = (column and one.is_composite) or not one.goes_along
             is_accepted = one.name in waivers.ignored_dependents or one.name.lower() in dropped
             if is_harmed and not is_accepted and f"\n{one}\n" not in f"\n{noted}\n":
                 return (

@@ -301,7 +301,7 @@ class Steps:
         if known.get(Note.DOWNGRADED, revision) is None:
             reverting.report_lockout(connection, revision)
             # The new columns are about to be dropped, so this is the last chance to warn of losses.
-            reverting.report_losses(self._context, connection, revision)  # mutant: downgrade loss
+            reverting.report_losses(self._context, connection, revision)
             include_ddl(connection)
             briefly(connection, begin)
         reverting.finish(self._context, connection, revision)

@@ -396,7 +396,7 @@ class Collection(Generic[Value]):
         self._check_size(wire)
         for change, put in zip(changes, wire, strict=True):
             if isinstance(put, Put):
-                self._warn_of_loss(change, put)  # mutant: changed value
+                self._warn_of_loss(change, put)
         return origin, operating, await self._ask(Write(origin, self.name, wire))
 
     def _check_size(self, wire: Sequence[Put | Delete]) -> None:
@@ -478,7 +478,7 @@ class Collection(Generic[Value]):
             return self._record(key, stored)
         except Exception as error:
             if on_error is None:
-                raise  # mutant: odd record
+                raise
             if isawaitable(result := on_error(key, error)):
                 await result
         return None
@@ -540,13 +540,16 @@ class _Change:
 
     def encode(self, formats: Formats, target: str) -> Put | Delete:
         if self.delete:
+            # With the expected stamp, the store refuses to delete a value that was written since.
             return Delete(self.key, self.expect)  # mutant: delete stamp
+        # A codec may have changed the value in the first attempt, and must not convert it twice.
         if self.first_attempt is not None:  # mutant: exposed value
             payload = formats.recode(self.first_attempt, target)
         else:
             payload, was_exposed = formats.encode_for_write(self.value, self.format, target)
             if was_exposed:
                 self.first_attempt = StoredDocument(target, 0, payload)
+        # With the expected stamp, the store refuses to overwrite a value that was written since.
         return Put(self.key, target, payload, self.ttl_ms, self.expect)  # mutant: put stamp
 
 
@@ -588,7 +591,7 @@ class WriteBatch(Generic[Value]):
                     f"the write of record {key!r} has both ttl_s and keep_ttl",
                     hint="give ttl_s for a new lifetime, or keep_ttl for the present one",
                 )
-            ttl_ms = KEEP_TTL  # mutant: kept expiry
+            ttl_ms = KEEP_TTL
         self._changes.append(_Change(key, value, format, ttl_ms, expect))
 
     def delete(self, key: str, *, expect: int | None = None) -> None:
@@ -622,7 +625,7 @@ class WriteBatch(Generic[Value]):
         for change in changes:
             change.follow_correction()
         try:
-            stamps = await self._collection.write(changes)  # mutant: kept batch
+            stamps = await self._collection.write(changes)
         except BaseException:
             for change in changes:
                 change.note_failure()

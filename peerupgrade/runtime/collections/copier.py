@@ -92,7 +92,7 @@ class Copier:
         """Note the parts of the copy in which something has changed since `watch`, at any depth."""
         changed = self._changed
         for watch in self._watches:
-            if not watch.is_unchanged():  # mutant: changed copy
+            if not watch.is_unchanged():
                 changed.update(
                     id(one) for one, before, now in watch.each() if not are_identical(before, now)
                 )

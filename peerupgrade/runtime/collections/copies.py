@@ -71,7 +71,6 @@ def call_once(function: _Function, value: Any) -> Outcome:
 
 def _call_exposed(function: _Function, value: Any, *, separates: bool) -> Outcome:
     with suppress(Exception):
-        # mutant: partial copy
         value = Copier(copies_objects=False, separates=separates).copy(value)
     return Outcome(function(value), was_exposed=True)
 
@@ -104,9 +103,10 @@ def _call_after_trial(
     else:
         trial.find_changes()
     # A failed trial has not shown all that the function changes.
+    # An object that occurs twice in the value would be converted twice, unless it is separated.
     if trial.has_changed_repeats or (has_failed and trial.has_repeats):  # mutant: repeated part
         return call_on_copy(function, value, separates=True)
-    if not (unchanged := trial.unchanged_objects()):  # mutant: kept identity
+    if not (unchanged := trial.unchanged_objects()):
         return Outcome(result)
     if id(value) not in unchanged:
         shared = unchanged | trial.unchanged_repeats()  # an unchanged object may have them, too

@@ -144,7 +144,7 @@ class Formats:
         begin = len(self._formats) - 1 if given is None else self._index(given)
         end = self._index(wanted)
         convert = partial(self._convert, self._conversions(begin, end), end)
-        if begin != end:  # mutant: copied value
+        if begin != end:
             outcome = call_on_copy(convert, value)
         elif self._formats[end].encode is not _unchanged:
             outcome = call_once(convert, value)
@@ -227,6 +227,7 @@ class Formats:
             payload = self.recode(document, target)
         except Exception as error:  # noqa: BLE001 - whatever the codec raises parks the document
             reason = error_text(error)[:_ERROR_CHARS_MAX]
+            # The error parks the document. Without it, the empty payload would replace the value.
             # mutant: failed codec
             return Conversion(key, document.format, document.stamp, error=reason)
         return Conversion(key, document.format, document.stamp, payload)
@@ -262,7 +263,7 @@ class Formats:
         except Exception as error:  # noqa: BLE001 - codecs may raise anything
             reason = error_text(error)
             return f"the downgrade failed: {reason}"[:_ERROR_CHARS_MAX]
-        if types.decode(payload) == types.decode(older.payload):  # mutant: lossy downgrade
+        if types.decode(payload) == types.decode(older.payload):
             return ""
         return "the downgrade returns a different value than the original"
 
@@ -284,7 +285,7 @@ class Formats:
                 payload = self.encode(changed, newer.format, older)
                 back = self._decode(StoredDocument(older, 0, payload), newest)
                 if back.get(name) != changed[name]:
-                    unkept.add(str(name))  # mutant: unkept field
+                    unkept.add(str(name))
             except Exception:  # noqa: BLE001, S112 - codecs may refuse the changed value
                 continue
         return unkept

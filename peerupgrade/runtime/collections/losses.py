@@ -68,7 +68,7 @@ class UpgradeLosses:
                 self._tries[name] += 1
                 result = self._upgraded(document, _with_another(value, paths[name]))
                 if result.keys() == first.keys() and stable <= result.items():
-                    self._found.add(name)  # mutant: dropped field
+                    self._found.add(name)
         return self._found
 
     def _upgraded(self, document: StoredDocument, value: Any) -> dict[_Path, str]:

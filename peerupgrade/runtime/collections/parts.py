@@ -79,7 +79,7 @@ def _nature_of(kind: type) -> Nature:
         return Nature.CONTAINER
     if kind in SCALARS or issubclass(kind, _SHARED):
         return Nature.SHARED
-    if hasattr(kind, "__del__"):  # mutant: copied resource
+    if hasattr(kind, "__del__"):
         return Nature.RESOURCE
     with suppress(TypeError):  # its class is not written in Python, so its state is hidden
         if issubclass(kind, (Struct, SimpleNamespace)) or object.__new__(kind) is not None:

@@ -58,7 +58,7 @@ def encode(value: Any, *, keeps_types: bool) -> bytes:
         if not keeps_types:
             raise
     else:
-        if not keeps_types or is_same(value, plain):  # mutant: kept types
+        if not keeps_types or is_same(value, plain):
             return plain
     return msgspec.msgpack.encode(_marked(value))
 

@@ -32,7 +32,6 @@ class Events:
         level = logging.ERROR if event in _ERRORS else logging.INFO
         if not self._listeners and not log.isEnabledFor(level):
             return
-        # mutant: mask events
         detail, sentence = masked(emitted.detail), masked(emitted.sentence)
         revision = record.revision if record is not None else 0
         rollout = record.rollout.id if record is not None and record.rollout is not None else None

@@ -74,6 +74,7 @@ class Children:
         """Return the registrations of children that have ended, by their slots."""
         found = {}
         for slot in range(_SLOTS, self.file.size, _SLOT_BYTES):
+            # A child holds its lock while it lives, and a raise must still wait for its member.
             if self.file.try_lock(slot):  # mutant: living child
                 if entry := self.file.read(slot):
                     found[slot] = msgpack.decode(entry, type=Leave)
@@ -109,6 +110,8 @@ class Parent:
                 if entry and entry != self._entry:
                     self._entry, self._known = entry, msgpack.decode(entry, type=GateState)
                 known = self._known
+            # The lock is free only if the parent has died, whose last version may be outdated by
+            # now.
             if self._file.try_lock(_GATE_STATE, shared=True):  # mutant: dead parent
                 break
             if entry is not None:  # otherwise the parent is writing it
@@ -139,6 +142,8 @@ class Parent:
                     self._file.unlock(byte)
 
         with self._counting:
+            # Without this lock, the parent would confirm a switch while the operation still runs
+            # (R15).
             self._file.share(byte)  # mutant: child guard
             self._operations[byte] += 1
         return release

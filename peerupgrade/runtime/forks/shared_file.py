@@ -45,13 +45,14 @@ class SharedFile:
 
     def write(self, offset: int, entry: bytes) -> None:
         """Replace the entry at an offset."""
-        if self.is_open:  # mutant: closed file
+        if self.is_open:
             os.pwrite(self._fd, _HEAD.pack(len(entry), zlib.crc32(entry)) + entry, offset)
 
     def read(self, offset: int) -> bytes | None:
         """Return the entry at an offset: b"" if there is none, and None if it is torn."""
         length, checksum = _HEAD.unpack(os.pread(self._fd, _HEAD.size, offset).ljust(8, b"\0"))
         entry = os.pread(self._fd, length, offset + _HEAD.size)
+        # Another process may be writing the entry, and a mix of two could name a wrong version.
         return entry if zlib.crc32(entry) == checksum else None  # mutant: fork checksum
 
     def share(self, offset: int) -> None:

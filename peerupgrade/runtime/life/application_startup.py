@@ -75,9 +75,9 @@ class ApplicationStartup(Startup):
         for is_own in set(self.peer_watchers):
             self.asked_for_peers(now_s, is_own=is_own)
         for is_own, (first_s, *later) in list(self._asked_s.items()):
-            patience_s = _PEERS_S if is_own else SLOW_S  # mutant: background watch
+            patience_s = _PEERS_S if is_own else SLOW_S
             previous_s, last_s = later if len(later) > 1 else (first_s, first_s)
-            goes_on = now_s < last_s + 2 * (last_s - previous_s) + 1  # mutant: asked before
+            goes_on = now_s < last_s + 2 * (last_s - previous_s) + 1
             if goes_on and last_s >= first_s + patience_s:
                 return True
         return False

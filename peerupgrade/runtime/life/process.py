@@ -78,6 +78,7 @@ class Process:
         self._declared.parents_jobs = frozenset(self._declared.application.master_jobs)
         self._become_child()
         self._claiming = unpatched("_thread", "allocate_lock")()
+        # The parent's thread does not exist in the child, so its lifetime would never see a raise.
         self.lifetime = Lifetime(self._declared, self._memory, self._parent)  # mutant: fork run
 
     def _become_child(self) -> None:
@@ -142,6 +143,7 @@ class Process:
         """Start the node in a thread, unless it runs already; see `Node.start_in_thread`."""
         ephemeral, has_cluster = self._declared.settings.ephemeral, self._declared.mode.has_cluster
         servers.check_uwsgi(ephemeral=ephemeral or not has_cluster)
+        # A thread does not survive the fork, and may leave its locks held in the workers.
         if servers.is_before_uwsgi_fork():  # mutant: uwsgi
             self._starts_on_use = has_cluster  # in case the application replaces the hook
             self._become_child()
@@ -152,6 +154,7 @@ class Process:
 
     def _begin_thread(self) -> Future[None] | None:
         """Begin the start in a thread, and return its outcome; None if one has begun already."""
+        # Without the lock, two threads could each start a node, and only one would ever be stopped.
         with self._claiming:  # mutant: fork lock
             lifetime = self._next_lifetime()
             if lifetime.thread is not None or lifetime.state is not State.NEW:
@@ -167,7 +170,7 @@ class Process:
         """
         if (own := self._begin_thread()) is not None:
             if is_start:
-                wait_or_exit(own)  # mutant: signal in thread
+                wait_or_exit(own)
             result_of(own)
         thread = self.lifetime.thread
         if thread is None or thread.is_caller:

@@ -72,6 +72,7 @@ class ProcessWatch:
         answers = self._declared.answers
         if self._report().failed > 0 or self._startup.is_pending or is_exiting_with_error():
             return True
+        # A release that is replaced before it was ever ready must not pass its bake time.
         return answers.is_warming_up and not answers.has_been_ready  # mutant: stop unready
 
     def update(self) -> None:
@@ -88,6 +89,7 @@ class ProcessWatch:
         if (report := self._report()) != self._membership.process:
             driver.feed(ProcessSeen(report))
         program = _STARTING if startup.phase is Phase.HOLDS_ALL else _STARTED
+        # A rollout must not drain the next node while this one is not ready for requests (R69).
         if self._declared.answers.is_warming_up:  # mutant: warm-up
             program = _WARMING_UP
         if program != self._program:
@@ -107,6 +109,7 @@ class ProcessWatch:
         self._has_operated |= self._membership.operating is not None
         self._turn = progress.turn if progress else ""
         is_drained = progress is not None and progress.state is not TurnState.ENDED
+        # A drained program fails its readiness probe on purpose, which must not stop the rollout.
         if is_drained or self._turn != last_turn:  # mutant: drained probe
             return False
         return had_operated and self._startup.phase is not Phase.HOLDS_ALL

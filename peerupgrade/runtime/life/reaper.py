@@ -20,6 +20,7 @@ class Reaper:
 
     def look(self) -> None:
         """Begin to remove such members, if there are any."""
+        # The member of a dead child would otherwise block the next raise.
         if not self._reaping.locked() and self._children.left_behind():  # mutant: reaper
             self._driver.spawn(self.reap())
 

@@ -107,7 +107,7 @@ class StopAtEnd:
             ends_owner = by is not None and by is not owner and owner and owner.cancelling()
             is_end = self._dismissal.is_from_outside or ends_owner
             if is_end:
-                await self._wait_for_cancelled_tasks()  # mutant: last write
+                await self._wait_for_cancelled_tasks()
             if self._is_dismissed:
                 raise
             if is_end and (owner is None or owner.done()):

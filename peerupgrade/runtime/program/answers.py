@@ -72,6 +72,7 @@ class Answers:
         self._not_ready = counters[_NOT_READY]
         new, is_unready = self._not_ready - seen, counters[_LEAD] >= _FAILED_MIN
         self.has_been_ready |= not counters[_LEAD] and counters[_GOOD] >= _FAILED_MIN
+        # Other answers than 503 show that the warm-up may be ending, so it is not judged yet.
         is_recovering = counters[_OTHERS] > 0  # mutant: late recovery
         # Few requests take long to show that it is ready, so the next answers may still decide.
         ends_s = self._warm_at_s + (_WARM_UP_S if is_unready and is_recovering and not new else 0)
@@ -88,6 +89,7 @@ class Answers:
             is_new = counters[_LEAD] == self._undecided > 0  # mutant: rare probes
             self.is_warming_up = is_unready or is_new
         else:
+            # The warm-up has not ended in time, so its answers count as errors after all (R69).
             if is_unready and (new or not is_recovering):  # mutant: never ready
                 self._excused -= self._undecided
             self._undecided, self.is_warming_up = 0, False

@@ -59,6 +59,7 @@ class HookThread:
         last, is_same, self.unreported = self._running, self.unreported is hook, None
         if is_same and last and not last.exception() and not inspect.isawaitable(last.result()):
             return  # that attempt has succeeded
+        # A plain function would block the event loop, and the master could not extend its lock.
         if inspect.iscoroutinefunction(hook) or hook in self._bound_to_loop:  # mutant: hook thread
             await call(hook, context)
             return

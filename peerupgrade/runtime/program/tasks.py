@@ -48,6 +48,7 @@ class Kept:
             await asyncio.wait([self._task])
 
     def _begin_later(self) -> None:
+        # A program may cancel all tasks of its loop, but work such as health checks must go on.
         if self._is_wanted:  # mutant: kept task
             self._task.get_loop().call_later(AGAIN_S, self._begin_again)
 

@@ -43,7 +43,7 @@ def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
 
         def lock_node(place: Path) -> bool:
             worker = place / WORKER_LOCK
-            return lock(place) and (not worker.is_file() or lock(worker))  # mutant: running worker
+            return lock(place) and (not worker.is_file() or lock(worker))
 
         try:
             # A `state_dir` can name any of these directories, even that of the cluster itself.
@@ -51,15 +51,15 @@ def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
             stores = [place / _SERVER_LOCK for place in places if (place / _SERVER_LOCK).is_file()]
             nodes = [place for place in places if has_persisted_state(place)]
             for node in nodes:
-                _check_local(node, has_embedded_store=bool(stores))  # mutant: external store
+                _check_local(node, has_embedded_store=bool(stores))
             running = [place.name for place in places if not lock_node(place)]
-            if running:  # mutant: running node
+            if running:
                 raise RefusedError(
                     f"cluster {directory.name!r} still runs on {names_in_prose(running)}",
                     hint="stop its nodes first",
                 )
             deadline_s = time.monotonic() + _STORE_ENDS_S
-            for store in stores:  # mutant: running store
+            for store in stores:
                 while not lock(store):
                     if time.monotonic() > deadline_s:
                         raise RefusedError(
@@ -97,7 +97,7 @@ def _check_local(node: Path, *, has_embedded_store: bool) -> None:
         store = read_state(node).store  # "" if an older release has saved it
     except DataError:
         store = ""
-    if "://" in store or not (store or has_embedded_store):  # mutant: unknown store
+    if "://" in store or not (store or has_embedded_store):
         where = f"the external store {store}" if store else "a store that is not in its directory"
         raise RefusedError(
             f"node {node.name!r} has used {where}, so nothing was deleted",

@@ -31,7 +31,7 @@ def filled(text: str, values: Mapping[str, str], quote: Callable[[str], str] = s
 
 def inherited(store: str) -> dict[str, str]:
     """Return the caller's variables, with `store` in the place of every URL of a Redis."""
-    variables = {  # mutant: shell store
+    variables = {
         name: _redirected(value, store) if _REDIS.match(value) else value
         for name, value in os.environ.items()
         if not name.startswith("PEERUPGRADE_") or name == "PEERUPGRADE_CLUSTER"

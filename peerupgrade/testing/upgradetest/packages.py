@@ -127,7 +127,7 @@ class Packages:
             )
             target = Path(f"{self._release.top}-python-{at}")
             if is_python and (layer := self._layer(entry.resolve(), target)):
-                yield layer / "bin"  # mutant: own packages
+                yield layer / "bin"
             elif (own := Path(self._release.relocated(str(entry)))) != entry:
                 yield own
             yield entry

@@ -117,7 +117,7 @@ def _check_out(top: Path, commit: str, target: Path) -> None:
     """Write a commit's files. `git worktree` would leave a trace, and `git archive` omit some."""
     index = target.with_name(f"{target.name}.index")
     for words in (("read-tree", commit), ("checkout-index", "--all", f"--prefix={target}/")):
-        if _git("-C", str(top), *words, index=index) is None:  # mutant: git index
+        if _git("-C", str(top), *words, index=index) is None:
             raise OSError(f"git {words[0]} has failed for {commit} in {top}")
     index.unlink()
     for entry in (_git("-C", str(top), "ls-tree", "-rz", commit) or "").split("\0"):

@@ -48,7 +48,6 @@ async def _judged(site: Site, stages: Stages) -> UpgradeTestResult | None:
     plan, result, used = site.plan, stages.result, site.stand_ins.used
     error = await stages.run()
     if used:
-        # mutant: shell used
         examine = partial(asyncio.to_thread, refuse_inherited_data, site.settings(), used)
         if not (error := None if plan.reset else await failure_of(examine)):
             site.tell(f"starting over with the database in {', '.join(sorted(used))}")

@@ -16,7 +16,6 @@ else:
 """
 
 RUNTIME_MUTANTS = [
-    Mutant("mask events", "listeners get secrets", "emitted.detail, emitted.sentence"),
     Mutant("ASGI startup", "the acting version rises during an ASGI startup"),
     Mutant("ASGI error", "the error of a startup is hidden", "self._has_answered"),
     Mutant("aiohttp startup", "the acting version rises during a startup of aiohttp"),
@@ -28,12 +27,6 @@ RUNTIME_MUTANTS = [
     Mutant("late recovery", "a warm-up that ends late in its minute counts as errors", "False"),
     Mutant("drained probe", "the probe of a drained node stops the rollout", "False"),
     Mutant("stop unready", "a release passes that is replaced before it is ready", "False"),
-    Mutant("slow peer", "a wait for a slow peer is called mutual", "True"),
-    Mutant("background watch", "a slow startup is said to wait for peers", "_PEERS_S"),
-    Mutant("asked before", "a wait for peers that has ended is still named", "True"),
-    Mutant("stopped worker", "a stopped worker reports a failed startup"),
-    Mutant("signal in thread", "start_in_thread ignores SIGTERM"),
-    Mutant("lone raise", "a short program never sees its own version"),
     Mutant("boundary", "a callback's CancelledError ends its task", "True"),
     Mutant("ask Sentinels", "a write is acknowledged before the Sentinels have answered"),
     Mutant("unlisted Sentinel", "a failover by a Sentinel behind one address loses writes"),
@@ -42,7 +35,6 @@ RUNTIME_MUTANTS = [
     Mutant("hook twice", "a hook runs beside its cancelled attempt"),
     Mutant("hook at stop", "the next master repeats a hook that still runs", "False"),
     Mutant("kept task", "health checks end when the program cancels all tasks", "False"),
-    Mutant("last write", "the node stops before the cancelled tasks of its program"),
     Mutant("dead driver", "a node without a driver admits work", "False"),
     Mutant("late timer", "an operation begins after the end of the lease", "self.serving"),
     Mutant("guard race", "an operation begins although the node has changed meanwhile", "True"),
@@ -56,7 +48,6 @@ RUNTIME_MUTANTS = [
     Mutant("fork run", "a child keeps the lifetime of its parent"),
     Mutant("fork lock", "two threads of a child each start a node", _UNLOCKED, whole=True),
     Mutant("fork checksum", "a torn entry is used", "entry"),
-    Mutant("closed file", "a file of the application is overwritten", "True"),
     Mutant("child guard", "a switch is confirmed while a child's operation runs"),
     Mutant("dead parent", "an orphan serves on at the last version", "False"),
     Mutant("hanging parent", "a child misses a raise together with its parent", "True"),

@@ -32,7 +32,7 @@ def check_dependents(sql: Statements, waivers: Waivers) -> None:
     ignored = waivers.ignored_dependents | _emptied_indexes(sql)
     found = [one for one in sql.catalog.dependents() if one.name not in ignored]
     # The drop would take an index or a constraint with it, or break a view or a function.
-    if found:  # mutant: dependents
+    if found:
         users = " and ".join(map(str, found[:_DEPENDENTS_SHOWN]))
         raise StillNeededError(
             f"{sql.change.old_name} is still used by {users}. Change or drop that;"
@@ -83,7 +83,7 @@ def drop_checked(sql: Statements, revision: str, waivers: Waivers) -> None:
     """Drop a column whose values were compared. After `StillNeededError`, the caller rolls back."""
     sql.lock()
     # Something may have begun to depend on the column while its rows were compared.
-    check_dependents(sql, waivers)  # mutant: late dependent
+    check_dependents(sql, waivers)
     # SQLite has no seal, so a write since the comparison is found only by comparing again.
     if sql.change.new and not seal(sql, waivers):  # mutant: compare again
         check_values(sql, waivers, lambda _: None)

@@ -138,7 +138,7 @@ def _new_default(
 ) -> str | None:
     if before.default is None:
         # Only an old default is carried over, so the given one would be ignored without a word.
-        if given is not None:  # mutant: new default
+        if given is not None:
             raise change.refusal("it has no default to convert", "give the old column one first")
         return None
     # The trigger takes a NULL for an omitted column, so the default would replace a real NULL.

@@ -123,7 +123,6 @@ class PostgreSQLCatalog(Catalog):
             if change.new or not one.goes_along
         ]
         # These objects would stay with the old column, and the new one would go without them.
-        # mutant: column users
         if users := users + [str(trigger) for trigger in self._triggers_naming_column()]:
             raise change.refusal_for_users(users)
         key = sa.inspect(self.connection).get_pk_constraint(change.table, column.schema)

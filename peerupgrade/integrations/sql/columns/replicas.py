@@ -43,7 +43,7 @@ def obstacle(
     for link in links(connection, table):
         may_stop = is_required or link.kind == catalog.SUBSCRIPTION
         # A subscriber stops at a row that lacks a NOT NULL column, or has a column that it lacks.
-        if may_stop and link.name not in waivers.ignored_dependents:  # mutant: replication
+        if may_stop and link.name not in waivers.ignored_dependents:
             line = waiver("ignored_dependents", link.name)
             return f"{_danger(link, name)}, and then write {line} at the top of the revision"
     return ""

@@ -51,12 +51,11 @@ class SQLiteCatalog(Catalog):
             is_constraint = number >= len(columns)
             about = re.split(r"(?i)\bREFERENCES\b", code[0 if is_constraint else _start(clause) :])
             # The new column would lack a constraint or a collation that the old one has.
-            # mutant: column clause
             if clause and (number == old.cid or _has_word(about[0], change.old)):
                 raise change.refusal(f"its table declares `{' '.join(sql[part].split())}`")
         indexes = tuple(self.plain_indexes())
         # Only plain indexes are copied. Any other index, view or trigger would stay behind.
-        if user := next(self._users(indexes), None):  # mutant: column index
+        if user := next(self._users(indexes), None):
             raise change.refusal_for_users([str(user)])
         default = old.dflt_value
         # The trigger recognises an omitted column by its default, so that must be reproducible.
@@ -94,7 +93,7 @@ class SQLiteCatalog(Catalog):
     def check_shared_use(self, _ignored: Iterable[str]) -> None:
         change = self.change
         # The foreign key would lose its parent column with the drop.
-        if keys := self._incoming_keys():  # mutant: incoming key
+        if keys := self._incoming_keys():
             raise change.refusal(f"it is used by {keys[0]}")
         for index in change.before.indexes:
             if index.is_unique and change.before.default is not None:

@@ -132,7 +132,6 @@ def lost_rows(before: Schema, after: Schema) -> Iterator[Incompatibility]:
     """Compare the numbers of rows. Losing only some is a warning, since they may be duplicates."""
     for name, old in before.tables.items():
         left = after.tables.get(name, old).rows
-        # mutant: lost rows
         if old.rows and left is not None and left < old.rows and not is_history(name):
             problem = f"had {counted(old.rows, 'row')}, and now has {left}"
             yield _finding("emptied", name, problem, is_warning=left > 0)

@@ -95,15 +95,14 @@ def inherited_variables(settings: Mapping[str, str]) -> dict[str, str]:
 def data_in(location: str | Path) -> str:
     """Say why a database may be one that somebody works with; "" if it is empty."""
     try:
-        # mutant: shell rows
         filled = [name for name, table in read_database(location).tables.items() if table.rows]
     except UnreadableError as error:
         # A pipeline has no developer's database, and need not have a driver for its own.
-        if os.environ.get("CI"):  # mutant: shell unreadable
+        if os.environ.get("CI"):
             return ""
         if (listed := _filled_by_psql(location)) is None:
             return f"may have data, and cannot be read: {error}"
-        filled = listed  # mutant: shell psql
+        filled = listed
     own = (name for name in filled if not is_history(name) and name not in _FILLED_BY_MIGRATE)
     return next((f"has data in the table {name}" for name in own), "")
 
@@ -153,4 +152,4 @@ def refuse_inherited_data(settings: Mapping[str, str], used: Container[str] | No
     for name, value in inherited_variables(settings).items():
         for location in named_in({name: value}) if used is None or name in used else ():
             if problem := data_in(location):
-                raise refusal(name, problem)  # mutant: shell refusal
+                raise refusal(name, problem)

@@ -65,11 +65,10 @@ class StandIns:
                 if is_named(name):
                     self._named.add(name)
                 elif not may_destroy and is_named(str(location).rpartition("://")[2]):
-                    # mutant: shell address
                     refuse_inherited_data(settings, {name})  # no stand-in would be used
                 is_examined = name in self._named or isinstance(location, Path)
                 if not is_examined or (not may_destroy and data_in(location)):
-                    self._replaced[name] = value  # mutant: stand-in
+                    self._replaced[name] = value
 
     def choose_like(self, earlier: StandIns) -> None:
         """Decide as an earlier test did, which has since filled the databases that it could use."""
@@ -87,7 +86,7 @@ class StandIns:
                     copies[location] = self._directory / f"shell-{len(copies)}-{location.name}"
                     await asyncio.to_thread(_copy, name, location, copies[location])
                 self._copies[name] = copies[location], copies[location].stat().st_mtime_ns
-                variables[name] = with_file(value, copies[location])  # mutant: shell file
+                variables[name] = with_file(value, copies[location])
         return variables
 
     async def _listen(self, name: str, url: str) -> str:
