@@ -2,7 +2,8 @@
 
 A tag is a comment that ends with `mutant: NAME` or `mutant: NAME, NAME`. It stands on the first
 line of its statement, or directly above. So a statement can be reworded or moved to another file,
-and keeps its mutants.
+and keeps its mutants. A statement has a tag only if a promise of guarantees.md depends on it, and a
+comment or a docstring near the tag says what would go wrong without the statement.
 """
 
 import ast
