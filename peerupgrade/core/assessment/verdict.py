@@ -114,7 +114,7 @@ def _headline(seen: Seen, blockers: Sequence[Concern], well: str) -> tuple[str, 
     phrases = phrases or [blocker.evidence for blocker in blockers[:1]]
     if phrases:
         is_stuck = stuck or (concerns and _is_held_up(blockers))
-        word = _DEGRADED if seen.failing else _WAITING if is_stuck else _IN_PROGRESS  # mutant: R81
+        word = _DEGRADED if seen.failing else _WAITING if is_stuck else _IN_PROGRESS
         return "busy", f"{word}: {'; '.join((*seen.failing[:VARIANTS_MAX], *phrases))}"
     return _headline_of_members(seen, well)
 

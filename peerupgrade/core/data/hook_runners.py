@@ -51,10 +51,12 @@ class _Work(Struct, frozen=True):
             return True
         names_them = {hook.version for hook in offer.named}
         has_open = all(hook in offer.named for hook in self.open if hook.version in names_them)
+        # A member with the right versions may still lack the hooks of a second program (R91).
         return self.versions <= offer.versions and has_open  # mutant: R91
 
     def first_part(self, offer: _Offer) -> list[HookState]:
         """Return a member's open hooks of the oldest version, if it is that member's turn."""
+        # A hook may build on those of older versions, so the oldest version comes first.
         oldest = min(self.versions, default=None)  # mutant: R91 order
         due = [hook for hook in self.open if hook.version == oldest]
         own = [hook for hook in due if hook in offer.named]
@@ -110,15 +112,18 @@ def _work(snapshot: Snapshot) -> _Work:
         keys = {other.key for other in known}
         return any(other.version == hook.version and other.key not in keys for other in begun)
 
+    # A hook that may have begun under another name is left out, or it could run twice (R91).
     open_hooks = frozenset(  # mutant: R91 renamed
         hook
         for known in by_release.values()
         for hook in known & unfinished
         if not may_be_renamed(hook, known)
     )
+    # A hook that has begun must not be skipped merely because its program is restarting.
     open_hooks |= _interrupted(snapshot, job, named)  # mutant: R91 interrupted
     left = {hook.version for hook in (*unfinished, *begun) if not hook.finished} | nameless
     done = {hook.version for hook in named} - left
+    # Finished versions are left out, or the master would look for a member that has their hooks.
     return _Work(due_hooks(snapshot) - done, open_hooks)  # mutant: R91 done
 
 
@@ -135,6 +140,9 @@ def _interrupted(snapshot: Snapshot, job: Job, named: set[HookState]) -> set[Hoo
             if release == job.upto and offer.named
             for name in names
         )
+        # Only a member that was there before the hook began shows that it belongs to another
+        # program. Otherwise the hook may have been removed from the code, and must not block the
+        # raise.
         # mutant: R91 removed
         if any(member.joined_at_ms < hook.started_at_ms for member in others):
             interrupted.add(HookState(hook.phase, hook.version, hook.name))

@@ -54,10 +54,12 @@ def due_notes(snapshot: FormedSnapshot, now_ms: int) -> tuple[MigrationNote, ...
             )
 
     for migration in registrations(snapshot).keys() - notes.keys():
+        # The note makes the data version wait, even if the program is stopped at the raise (R86).
         if migration.version > record.acting:  # mutant: R86
             enter(migration, NoteState.REGISTERED)
     for migration in _known_as_finished(snapshot):
         known = notes.get(migration)
+        # The store has lost the end of this migration, and running it again could do harm (R85).
         if not has_finished(snapshot, migration) and _may_be_lost(record, known):  # mutant: R85
             enter(migration, NoteState.LOST)
     due = (one for one in registrations(snapshot) if record.data < one.version <= record.acting)
@@ -84,6 +86,7 @@ def _known_as_finished(snapshot: FormedSnapshot) -> Iterator[Migration]:
     """Yield the migrations above the data version that have finished, as the members remember."""
     record = snapshot.record
     for note in record.migration_notes:
+        # In the middle of an upgrade, only the note shows that this migration has finished.
         # mutant: R85 during
         if note.state is NoteState.FINISHED and note.migration.version > record.data:
             yield note.migration
@@ -134,6 +137,7 @@ def _kept(snapshot: FormedSnapshot, note: MigrationNote) -> MigrationNote | None
         return note
     names = registrations(snapshot).get(note.migration)
     if not names:
+        # No member will ever run the migration of a withdrawn release, so nothing may wait for it.
         return None if _is_withdrawn(snapshot, note) else note  # mutant: R86 withdrawn
     member = snapshot.members[note.member if note.member in names else min(names)]
     return replace(note, member=member.id, release=member.installed)

@@ -108,6 +108,7 @@ def _may_be_renamed(snapshot: Snapshot, record: ClusterRecord, note: MigrationNo
     """True if the version has begun a migration that the release of this note does not have."""
     build = str(note.release)  # two builds of a version are equal, but their texts differ
     known = {other.migration for other in record.migration_notes if str(other.release) == build}
+    # That migration may be this one under its former name, which must not run twice.
     return bool(begun_at(snapshot, note.migration.version) - known)  # mutant: R86 renamed
 
 
@@ -149,6 +150,7 @@ def recorded_above(record: ClusterRecord) -> Version | None:
     since = record.first_migrated_from
     if since is None and record.completion is not None and not record.verification:
         since = format_version(record.scheme, record.completion.before)  # under an older master
+    # Up to `migrated`, the store may have lost a migration that has run, so it is not missed.
     return since and max(since, record.migrated or since)  # mutant: R87 lost
 
 
@@ -183,6 +185,7 @@ def missed_migrations(snapshot: Snapshot) -> list[Migration]:
         peers = frozenset[str]().union(*releases)
         return {other for other, names in registrations(snapshot).items() if names & peers}
 
+    # Nothing else would show that the data of these migrations is still unconverted.
     return [  # mutant: R87
         migration
         for migration in unrecorded_migrations(snapshot)

@@ -49,6 +49,7 @@ class MoveWatch:
     def moved(self, now: float, reply: Moved) -> None:
         """Note how far the shared data has moved to its new partitions, and when to move more."""
         self._cursors = self._cursors | {part: cursor for part, (cursor, _) in reply.parts.items()}
+        # The move ends when all parts are empty, and a document left behind would then vanish.
         # mutant: R39 emptied
         self._empty |= {part for part, (_, left) in reply.parts.items() if not left}
         pause_s = 0.0 if self.full else (now - self._asked_s) * _PAUSE_SHARE

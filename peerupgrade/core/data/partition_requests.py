@@ -285,6 +285,7 @@ def _scan(request: Scan, record: ClusterRecord) -> Dialogue[Reply]:
     if any(following.values()):
         return Scanned(_cursor(replace(at, cursors=tuple(following.values()))), tuple(documents))
     further = [_first_places(at.layout, at.first + _SCANNED_AT_ONCE)]
+    # A document that has moved during the scan is found only in the newer layout (R39).
     # mutant: R39 scan
     further += [_first_places(other) for other in layouts if other.number > at.layout.number]
     later = next((other for other in further if other.places), None)
@@ -421,6 +422,7 @@ def _copy_all(pages: Sequence[_Page], layout: Layout) -> Dialogue[set[tuple[str,
     ]
     copied, outdated = set[tuple[str, str]](), list[Place | None]()
     for ((collection, place), documents), reply in zip(copies.items(), replies, strict=True):
+        # The caller removes the originals, so a copy counts only once no failover can lose it.
         if isinstance(reply, Imported) and reply.durable:  # mutant: R39 removal
             copied |= {(collection, key) for key, _ in documents}
         elif isinstance(reply, Stale):
@@ -553,6 +555,7 @@ def _exclude(request: Exclude) -> Dialogue[Reply]:
     missing = [
         str(number) for number, renewed in enumerate(replies) if not isinstance(renewed, Done)
     ]
+    # A raise does not wait for an excluded member, whose late writes must not arrive anywhere.
     if missing:  # mutant: R38 excluded
         return Failed(
             f"{request.id} was excluded, but its late writes may still arrive in the partitions"
@@ -582,6 +585,7 @@ def _commit(request: Commit) -> Dialogue[Reply]:
         replies = yield fences
         if not all(isinstance(answer, Done) for answer in replies):
             return Failed("a partition has lost its server, or does not answer")
+        # A failover of any one partition could bring back documents in an older format (R18).
         # mutant: R38 replicas
         durable = all(isinstance(answer, Done) and answer.durable for answer in replies)
     reply = yield from _ask(None, request)

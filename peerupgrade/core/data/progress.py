@@ -145,6 +145,7 @@ def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
     begun = {hook.version for hook in hooks if not hook.finished}
     known = {hook.version for hook in hooks}
     had = {version for phase, version in record.announced_steps if phase == job.phase} - known
+    # A hook stays due when its program stops, or the upgrade would go on without it.
     # mutant: R13g
     return frozenset(version for version in there | begun | had if job.covers(job.phase, version))
 

@@ -54,6 +54,7 @@ def judge(check: Check, samples: Sequence[Sample]) -> tuple[HealthState, str]:
     The health is unknown while there are too few. Unless it is healthy, the text explains it.
     """
     values = [sample.value for sample in samples if sample.value is not None]
+    # With too few samples, a bad release could pass by chance.
     if len(values) < check.samples:  # mutant: CHECK few
         error = samples[-1].error if samples else ""
         return HealthState.UNKNOWN, samples_note(check.name, len(values), check.samples, error)

@@ -36,6 +36,7 @@ def release_to_restore(record: FormedRecord, rollout: Rollout, had: Version) -> 
     """
     good = good_release(record, rollout)
     is_bad = had.satisfies(rollout.version) or is_rejected_release(record, had)
+    # What the node had may itself be a bad release, left there by an earlier rollout (R40).
     return had if had == good and not is_bad else good  # mutant: R40 good
 
 

@@ -351,9 +351,11 @@ class Crash(Struct, frozen=True):
 
 def crash_of(member: Member, now_ms: int) -> Crash | None:
     """Describe the sudden end of a member; None if it says nothing about its release (R58)."""
+    # A member that has come back after losing its lease before is probably frozen, not dead.
     # mutant: R58 frozen
     if not member.bake_ms or member.has_woken or member.membership is not MembershipState.SERVING:
         return None
+    # An end that was announced, or that of an observer, must not start the bake time over.
     if member.process.may_vanish or member.observes:  # mutant: R58 orderly
         return None
     at_ms = member.lease_until_ms if member.has_lease_ended(now_ms) else now_ms

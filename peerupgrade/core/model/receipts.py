@@ -50,6 +50,7 @@ class Receipts:
 
     def receive(self, receipt: Receipt, shown: Collection[Receipt] = ()) -> None:
         """Keep a receipt. If it came with a reply, `shown` has those that the request carried."""
+        # A receipt that the store has not checked yet may be the only proof of a lost write (R62).
         # mutant: R62 kept
         kept = [known for known in self.kept if known not in shown and known != receipt]
         if len(kept) >= _KEPT_MAX:

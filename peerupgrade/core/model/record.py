@@ -394,6 +394,8 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         paused it, or while documents are moved to other partitions.
         """
         is_due = self.is_conversion_due
+        # A copy that is on its way could otherwise bring back the format from before the
+        # conversion.
         return is_due and self.pause is None and self.repartition is None  # mutant: R39 converting
 
     @property

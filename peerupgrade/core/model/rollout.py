@@ -355,6 +355,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @property
     def _upgrade_holds_raise(self) -> bool:
+        # During a pause or a node's rollback, the old release must still be able to return.
         has_pause = self.pause is not None or self.strategy.canary > 0  # mutant: review raise
         if has_pause or bool(self.rolling_back):  # mutant: return raise
             return True
@@ -364,6 +365,8 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
             case RolloutPhase.PROBATION:
                 return False
             case RolloutPhase.PREPARING | RolloutPhase.RUNNING:
+                # A raise would lock out the old release before the rollout has finished judging the
+                # new one.
                 return self.strategy.delays_raise  # mutant: bake raise
 
     @property

@@ -111,6 +111,7 @@ def holds_acting_version(member: Member) -> bool:
 
 def is_drained(member: Member) -> bool:
     """True if work was withdrawn from the member for an upgrade, and not yet given back."""
+    # A failed undrain step counts, too, or the next node could go down beside this one.
     # mutant: turn undraining
     return member.turn_progress is not None and member.turn_progress.state is not TurnState.ENDED
 

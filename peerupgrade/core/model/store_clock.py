@@ -75,6 +75,8 @@ class ClockWatch:
         least_ms = passed_ms - (replied_s - self._asked_s) * 1000 * (1 + _DRIFT)
         most_ms = round(passed_ms - (asked_s - self._replied_s) * 1000 * (1 - _DRIFT))
         size_ms = most_ms + (self.step.size_ms if self.step is not None else 0)
+        # The clock has stepped if more time has passed on it than can have passed on this node
+        # (R96).
         has_stepped = self._read_ms > 0 and least_ms > STEP_MS  # mutant: R96 notice
         if has_stepped:
             self.step = ForwardStep(self._read_ms, size_ms, int(least_ms))

@@ -113,6 +113,7 @@ def _obstacle_for(snapshot: FormedSnapshot, stored: Stored, target: Version) -> 
         for format_ in member.collections[name]
         if target < format_ <= acting and format_ not in (member.reversible or {}).get(name, ())
     ]
+    # A conversion that cannot finish would keep the older release from ever serving (R89).
     if converters and not irreversible:  # mutant: R89 downgrade
         return None
     lacking = f"the format of {target}"

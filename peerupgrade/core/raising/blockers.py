@@ -190,7 +190,6 @@ def is_switch_pending(snapshot: Snapshot, now_ms: int) -> bool:
         return True
     # Outdated entries can hide that all members have the new release. `--wait` would then return
     # before the nodes have switched.
-    # mutant: wait forgotten
     is_ahead = has_raise_ahead(snapshot) or _has_forgotten_upgrade(snapshot, record)
     return is_ahead and not any(raise_holds(record, now_ms))
 
@@ -529,7 +528,7 @@ def conversion_blockers(
         if collection.left:
             # If no member can convert these documents, "wait for the conversion" would be bad
             # advice.
-            stuck = converter_blockers(snapshot, collection)  # mutant: R88 wait
+            stuck = converter_blockers(snapshot, collection)
             blockers += stuck or [data.records_left(collection, record)]
         # The counters show no older document, but only a complete scan counts as proof.
         elif not collection.view.parked and not audited >= set(collection.parts):  # mutant: R28d

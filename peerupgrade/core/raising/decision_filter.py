@@ -127,7 +127,7 @@ def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) ->
     if runnable_jobs(changed) != (runnable_jobs(known) if known is not None else ()):
         return True
     # A failing job must move to another node now, and not only at the master's next read (R78).
-    if any(run.state is JobState.FAILING for run in changed.process.runs or ()):  # mutant: R78 late
+    if any(run.state is JobState.FAILING for run in changed.process.runs or ()):
         return True
     if snapshot.stopped and changed.is_upgraded_in_place and known is None:
         return True  # the stopped nodes may be expected back now (R70)

@@ -458,6 +458,7 @@ def lower_acting(
     rollout = requested.rollout or record.rollout
     if rollout is None:
         reason = downgrade_note(record.acting.text, requested.reason)
+        # Without a hold, the master would raise the version again at once.
         return with_own_hold(lowered, Hold(requested.by, reason, now_ms))  # mutant: R22d
     if not has_nodes:
         lowered = with_own_hold(lowered, abort_hold(record.acting, requested.by, now_ms))

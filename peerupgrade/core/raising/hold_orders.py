@@ -41,8 +41,10 @@ def change_holds(snapshot: Snapshot, order: SetHold | ReleaseHold) -> SetHolds |
         kept, kind = [*(one for one in holds if not _is_replaced(one, new)), new], HistoryKind.HELD
     else:
         owner, kind = order.owner or order.by, HistoryKind.RELEASED
+        # The holds of others stay, because their owners rely on the version not rising (R97).
         kept = [one for one in holds if one.by != owner]  # mutant: R97 own
         if len(kept) == len(holds):
+            # The caller's own hold has just ended, so this release must not end those of others.
             if owner in recent_owners(record, now_ms):  # mutant: R97 recent
                 return None
             if order.owner or not (holds or record.hold_lapsed):
@@ -61,6 +63,7 @@ def _is_replaced(earlier: Hold, new: Hold) -> bool:
         return False
     user, at, _ = new.by.partition("@")
     is_same_job = bool(at) and earlier.by.startswith(user + at) and earlier.reason == new.reason
+    # Otherwise a short hold could replace another operator's longer one (R97).
     return earlier.by == new.by or is_same_job  # mutant: R97 replaces
 
 

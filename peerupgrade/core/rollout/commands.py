@@ -649,7 +649,7 @@ def _with_waiver(snapshot: RolloutSnapshot, rollout: Rollout, command: RetryNode
         return replace(rollout, prepare_waived=others)
     check_member(snapshot, rollout, node)
     member = snapshot.members.get(node)
-    if member is None or not waits_for_release(rollout, member):  # mutant: R76 only back
+    if member is None or not waits_for_release(rollout, member):
         raise Refusal(
             f"--unprepared needs a failed prepare step in a rollback, and {node} has none",
             Rule.NOTHING_TO_RETRY,

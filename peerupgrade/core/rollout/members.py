@@ -157,7 +157,6 @@ def _queue_position(record: RolloutRecord, member: Member) -> tuple[Any, ...] | 
         is_behind = member.installed < good_release(record, rollout)
         return is_behind, member.id == record.master, upgrade_number(rollout, member)
     # A member with a rejected release may be broken without showing it, so it gets the fix early.
-    # mutant: R64 rejected
     is_suspect = has_rejected_release(record, member) and not is_last(member)
     return not rolls_back_alone, not is_suspect, _rank(member, record.master, rollout.strategy)
 
@@ -288,7 +287,7 @@ def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
     if progress is None or not is_work_of(rollout, progress):
         return ()
     # The numbers are negated, so that a rollback undoes the upgrades in reverse order.
-    return tuple(-number for number in parse_id(progress.turn))  # mutant: turn order
+    return tuple(-number for number in parse_id(progress.turn))
 
 
 def is_work_of(rollout: Rollout, progress: TurnProgress | None) -> bool:

@@ -100,6 +100,7 @@ class NodePreparation:
         needs_step = is_check or self._may_be_mistyped(order.version)  # mutant: R76 typed
         if rollout.kind is RolloutKind.DOWNGRADE and needs_step and not self._is_waived:
             return False
+        # A needless prepare step could prolong an outage, or delete the only good copy (R76).
         return self.may_skip(order.version)  # mutant: R76 first
 
     def _may_be_mistyped(self, version: Version) -> bool:
@@ -119,12 +120,14 @@ class NodePreparation:
         would_be_seen = self.is_down or self._has_not_come_up or config.asks_version
         # A step that fetches nothing cannot change which code is installed.
         is_safe = would_be_seen or config.prepare_only_checks or self._still_runs(version)
+        # A release that the node has never had is not on its disk, and must be fetched first.
         return self._is_waived or (is_safe and self.has_had(version))  # mutant: R76 safe
 
     @property
     def _is_waived(self) -> bool:
         """True if an operator has told this node to install what is on its disk."""
         rollout = self._rollout
+        # Without this, a node whose prepare step keeps failing could never be rolled back.
         # mutant: R76 waived
         return rollout is not None and self.membership.config.id in rollout.prepare_waived
 
@@ -185,6 +188,7 @@ class NodePreparation:
     def has_prepared(self, version: Version) -> bool:
         """True if the prepare step has fetched this release during the current rollout."""
         result = self.result_in_rollout(version)
+        # After a failed step, the node would otherwise leave service for a release that it lacks.
         return result is not None and result.state is TurnState.ENDED  # mutant: R76 failed
 
     def ended(
@@ -202,6 +206,7 @@ class NodePreparation:
         is_known = self.has_had(version) and not self._may_be_mistyped(version)
         has_had = state is TurnState.FAILED and is_known
         result = replace(order.progress, state=state, note=note, has_had=has_had)
+        # A rollback would otherwise hold this node back, as if it could not get the release (R76).
         self.membership.preparation = None if is_withdrawn else result  # mutant: R76 withdrawn
         event = step_event(TurnStep.PREPARE, outcome, note)
         return [event, *Follower(self.membership).request_next(now)]

@@ -137,14 +137,14 @@ class Offers:
             and _would_leave_partial_install(snapshot, way)
         ):
             # Interrupting the repair of a partial install could put that install into service.
-            return None  # mutant: R80 half
+            return None
         if not is_formed(snapshot):
             return _accepted(snapshot, way, snapshot.record.scheme)
         completed = _with_version(snapshot, way)
         if completed and completed.act == Act.ROLLBACK and _target_fails(snapshot, completed):
             # The older release is failing, too. Only the operator can tell whether it would work
             # again, so the advice states that condition.
-            completed = completed.only(If.OLDER_WORKS)  # mutant: R80 target
+            completed = completed.only(If.OLDER_WORKS)
         return completed and _accepted(snapshot, completed, snapshot.record.scheme)
 
 
@@ -187,7 +187,7 @@ def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:
     try:
         if command is not None:
             # This is a dry run: the request is discarded, and only a refusal matters.
-            commands.apply_command(snapshot, command)  # mutant: R79
+            commands.apply_command(snapshot, command)
     except Refusal as refused:
         detours = (other for other in refused.ways if other.act == Act.ABORT)
         acting = snapshot.record.acting if snapshot.record is not None else None

@@ -127,6 +127,7 @@ def companions(record: RolloutRecord, first: Member, waiting: Iterable[Member]) 
 
 def batch_zone(rollout: Rollout, member: Member) -> str:
     """Return what members must share to be down together: their zone with `one_zone`, or ""."""
+    # A budget may only be safe within one zone, as when each zone holds one copy of the data.
     return member.zone if rollout.strategy.one_zone else ""  # mutant: turn zone
 
 
@@ -185,7 +186,7 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
         upgrades_allowed = False
     # The store would refuse the slot of a member in maintenance. Choosing that member would stall
     # the rollout, although others could go.
-    in_maintenance = names_in_maintenance(snapshot)  # mutant: turn maintenance
+    in_maintenance = names_in_maintenance(snapshot)
     up = (  # mutant: R37 turn
         member
         for member in _most_urgent_first(snapshot, liveness, upgrades_allowed=upgrades_allowed)

@@ -418,7 +418,7 @@ class Facts:
         """True if the undrain step has failed in this process."""
         # Only then does the node pause before its next attempt, so that it does not retry in a
         # tight loop. After a restart, it retries at once.
-        return self.progress.step is TurnStep.UNDRAIN and self.has_begun_here  # mutant: turn again
+        return self.progress.step is TurnStep.UNDRAIN and self.has_begun_here
 
     @property
     def is_returning(self) -> bool:

@@ -392,6 +392,7 @@ def _with_release(facts: Facts, progress: TurnProgress) -> TurnProgress:
     if preparation.may_skip(version) if goes_back else preparation.has_had(version):
         # If the files are gone after all, only a step that fetches them justifies a second attempt.
         may_fetch = not config.prepare_only_checks
+        # Preparing could prolong an outage, or delete the only copy of the release (R76).
         # mutant: R76 skip
         return replace(progress, skipped_prepare=may_fetch, is_unprepared=may_fetch)
     if preparation.is_down and preparation.result_in_rollout(version):

@@ -1,12 +1,15 @@
-"""Every guard of the protocol has a test that fails without it."""
+"""Every guard that a promise depends on has a test that fails without it."""
 
 import ast
+import re
 
 import pytest
 
 from tests.lab.sim.mutants import MUTANTS
 from tests.lab.sim.mutation import known_tests, noticing_test, processes
 from tests.lab.sim.tags import Mutant, mutated, tags, with_change
+
+_COMMENT = re.compile(r"# (?!mutant: |noqa|type:)")
 
 
 @pytest.fixture(scope="module")
@@ -35,6 +38,16 @@ def test_every_mutant_is_valid_code():
 
 def test_every_tag_has_one_mutant():
     assert sorted(tags()) == sorted(mutant.rule for mutant in MUTANTS)
+
+
+def test_every_tag_has_a_comment_or_a_docstring_nearby():
+    """Whether that text gives the reason for the statement, only a reader can tell."""
+
+    def has_text(path, line):
+        lines = path.read_text().split("\n")[: line + 1]
+        return any(map(_COMMENT.search, lines[-6:])) or '"""' in "".join(lines[-9:-1])
+
+    assert [rule for rule, place in tags().items() if not has_text(*place)] == []
 
 
 @pytest.mark.parametrize(
