@@ -5,8 +5,9 @@ first meets the files that most likely test it. The lines that survive are then 
 the other tests of continuous integration, so that these run about once, not once for each line. A
 test counts only if it fails again with that one line broken, and passes without it.
 
-Modules that signal processes or delete directories are left out. Broken code can still do harm, so
-use a container. Exit status 1: a line survives.
+The simulator and its checks are left out, because they are tests themselves. So are modules that
+signal processes or delete directories. Broken code can still do harm, so use a container.
+Exit status 1: a line survives.
 """
 
 import argparse
@@ -16,17 +17,16 @@ import re
 import subprocess
 import sys
 from collections import Counter
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 
-import psutil
-
 from tests.lab.sim.tags import ROOT, Mutant, with_change
+from tests.support import own_group
 
 _DESTRUCTIVE = re.compile(r"kill(pg)?\(|send_signal|rmtree")
+_SIMULATOR = ("peerupgrade/lab/sim/", "peerupgrade/lab/invariants.py")
 _OF_TAGS = "tests/lab/sim/test_mutants.py"  # it notices a changed text, not a changed behaviour
 _PYTEST = (
     *("-m", "pytest", "-q", "-x", "--tb=no", "-rfE", "--color=no", "-p", "no:cacheprovider"),
@@ -102,7 +102,7 @@ def draw(root, since, paths, seed):
     random, lines = Random(seed), []
     for path, numbers in _changed_lines(root, since, paths).items():
         source = (root / path).read_text()
-        if _DESTRUCTIVE.search(source):
+        if path.startswith(_SIMULATOR) or _DESTRUCTIVE.search(source):
             continue
         statements = {
             statement: function.name
@@ -195,23 +195,18 @@ class Sample:
             for compiled in file.parent.glob(f"__pycache__/{file.stem}.*"):
                 compiled.unlink()
         root = str(self._root)
-        variables = {"TESTS_WAIT_S": "30", **os.environ, "PYTHONPATH": root, "TESTS_SAMPLE": root}
+        variables = {"TESTS_WAIT_S": "30", **os.environ, "PYTHONPATH": root}
         variables |= {"PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": ""}
-        try:
-            return subprocess.run(
-                [sys.executable, *_PYTEST, *words],
-                cwd=root,
-                env=variables,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.DEVNULL,
-                text=True,
-                check=False,
-            )
-        finally:  # a failed test may have left servers and agents behind
-            for process in psutil.process_iter(["environ"]):
-                if (process.info["environ"] or {}).get("TESTS_SAMPLE") == root:
-                    with suppress(psutil.NoSuchProcess):
-                        process.kill()
+        # A failed test may leave servers and agents behind.
+        return subprocess.run(
+            [sys.executable, "-P", own_group.__file__, sys.executable, *_PYTEST, *words],
+            cwd=root,
+            env=variables,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            text=True,
+            check=False,
+        )
 
 
 def main():

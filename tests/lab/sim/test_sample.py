@@ -16,15 +16,25 @@ def test_in_a_child():
 """
 
 
-@pytest.mark.trial
-def test_only_a_changed_line_with_a_test_is_noticed(tmp_path):
-    git = ["git", "-C", tmp_path, "-c", "user.name=a", "-c", "user.email=a@example.org"]
+def commit(root, *files):
+    git = ["git", "-C", root, "-c", "user.name=a", "-c", "user.email=a@example.org"]
     subprocess.check_call([*git, "init"])
-    for name, text in (("tests/test_a.py", TESTS), ("app/a.py", OLD), ("app/a.py", OLD + NEW)):
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(text)
+    for name, text in files:
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
         subprocess.check_call([*git, "add", "."])
         subprocess.check_call([*git, "commit", "-m", name])
+
+
+def test_lines_of_the_simulator_are_not_drawn(tmp_path):
+    rule, simulator = "peerupgrade/core/a.py", "peerupgrade/lab/sim/a.py"
+    commit(tmp_path, (rule, ""), (rule, NEW), (simulator, NEW))
+    assert {line.path for line in draw(tmp_path, "HEAD~2", ("peerupgrade/",), seed=1)} == {rule}
+
+
+@pytest.mark.trial
+def test_only_a_changed_line_with_a_test_is_noticed(tmp_path):
+    commit(tmp_path, ("tests/test_a.py", TESTS), ("app/a.py", OLD), ("app/a.py", OLD + NEW))
     lines = draw(tmp_path, "HEAD~", ("app/",), seed=1)
     assert sorted(line.function for line in lines) == ["tested", "untested"]
     sample = Sample(tmp_path, lines)
