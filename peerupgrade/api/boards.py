@@ -81,8 +81,11 @@ class Boards:
                     if changes is not None:
                         self._send(changes)
         finally:
-            for viewer in self._viewers:  # None ends the stream, and the browser connects again
-                _put(viewer, None)
+            # If this task was cancelled, any viewers have come since, and belong to its successor.
+            if self._following is asyncio.current_task():
+                self._following = None
+                while self._viewers:  # None ends the stream, and the browser connects again
+                    _put(self._viewers.pop(), None)
 
     def _send(self, changes: Board) -> None:
         for viewer in self._viewers:

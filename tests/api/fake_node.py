@@ -141,6 +141,7 @@ class FakeNode:
     """Satisfies `NodeView`; every answer is an attribute, every command is noted in `asked`."""
 
     scheme, cluster = PEP440, "web"
+    followers = 0
 
     def __init__(self):
         self.node_status = NodeStatus(
@@ -253,9 +254,13 @@ class FakeNode:
         return self.measured, self.guarded
 
     async def follow(self):
-        while True:
-            yield self.the_report
-            await asyncio.sleep(0.02)
+        self.followers += 1
+        try:
+            while True:
+                yield self.the_report
+                await asyncio.sleep(0.02)
+        finally:
+            self.followers -= 1
 
     async def read_scheme(self):
         return self.scheme

@@ -13,18 +13,6 @@ from tests.support.values import replace
 pytestmark = pytest.mark.asyncio
 
 
-class CountingNode(FakeNode):
-    followers = 0
-
-    async def follow(self):
-        self.followers += 1
-        try:
-            async for report in super().follow():
-                yield report
-        finally:
-            self.followers -= 1
-
-
 async def test_only_changes_follow_the_first_message():
     node = FakeNode()
     async with aclosing(Boards(node).follow()) as viewer:
@@ -40,7 +28,7 @@ async def test_only_changes_follow_the_first_message():
 
 
 async def test_any_number_of_viewers_costs_the_node_the_same():
-    node = CountingNode()
+    node = FakeNode()
     shared = Boards(node)
     viewers = [shared.follow() for _ in range(50)]
     firsts = await asyncio.gather(*(anext(viewer) for viewer in viewers))
@@ -53,6 +41,28 @@ async def test_any_number_of_viewers_costs_the_node_the_same():
     assert node.followers == 0
     async with aclosing(shared.follow()) as later:
         assert (await anext(later)).cluster is not None
+
+
+async def test_a_viewer_that_comes_just_as_the_last_one_leaves_is_served():
+    shared = Boards(FakeNode())
+    for _ in range(2):  # as when a page is loaded again
+        async with aclosing(shared.follow()) as viewer:
+            assert (await anext(viewer)).cluster is not None
+
+
+async def test_a_viewer_that_comes_just_after_the_reports_have_ended_gets_new_ones():
+    node = FakeNode()
+    follow = node.follow
+
+    async def only_one():
+        node.follow = follow
+        yield node.the_report
+
+    node.follow, shared = only_one, Boards(node)
+    async with aclosing(shared.follow()) as first, aclosing(shared.follow()) as second:
+        await anext(first)
+        await anext(second)
+        assert node.followers == 1
 
 
 async def test_a_slow_viewer_gets_everything_again(monkeypatch):
