@@ -21,6 +21,7 @@ from peerupgrade.core.model.snapshot import is_formed
 from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.seed_run import STORIES, recreate_story
 from tests.support.values import replace
+from tests.support.waiting import until
 
 NEXT = "99.0"
 REDIRECT = ProbeAnswer("health_url", "status 301, a redirect to https://shop/", proves_nothing=True)
@@ -121,15 +122,17 @@ def render(node, run, report):
     for name, words in commands.items():
         code, out, err = run(*words)
         screens[name] = code, f"{out}\n{err}"
-    screens |= {name: (0, text) for name, text in asyncio.run(_other_screens()).items()}
+    screens |= {name: (0, text) for name, text in asyncio.run(_other_screens(node)).items()}
     return {name: (code, re.sub(" +", " ", text)) for name, (code, text) in screens.items()}
 
 
-async def _other_screens():
+async def _other_screens(node):
     console = Console(file=io.StringIO(), width=2000, height=200)
     console.print(TopScreen(await _ask(Target())))
     client = connect(Target())
     plain = html.unescape(re.sub("<[^>]+>", "\n", (await client.ui_plain()).partition("</h1>")[2]))
+    # Until the node notices that the previous viewer has left, a new one gets the previous state.
+    await until(lambda: not node.followers)
     async with aclosing(client.board()) as boards:
         board = await anext(boards)
     notes = (*board.warnings, *board.why.unchecked)

@@ -119,7 +119,7 @@ def faults_in(reports, node, run, checks):
             found[fault] += 1
             examples.setdefault(fault, screens)
     for fault, screens in examples.items():
-        shown = [name for name in screens if fault.startswith(name)] or ["status", "wait"]
+        shown = [name for name in screens if fault.startswith(name)] or list(screens)
         print(f"=== {fault}", *(screens.get(name, (0, ""))[1] for name in shown), sep="\n")
     return dict(found)
 

@@ -83,6 +83,8 @@ def desk(tmp_path_factory):
     with machines(directory, "lb", *HOSTS, packages=("flask", "gunicorn")) as desk:
         for block in blocks("start-hosts"):
             follow(desk, block)
+        # Any test may be the first, so none may find the answers from the page.
+        desk.seen_on_the_page = releases_seen(desk)
         yield desk
 
 
@@ -99,7 +101,7 @@ def running(desk):
 
 
 def test_no_request_fails_on_the_page(desk):
-    assert releases_seen(desk) == {"1.0.0", "1.1.0"}
+    assert desk.seen_on_the_page == {"1.0.0", "1.1.0"}
     assert running(desk) == {"1.0.0"}
     report = desk.run(f"{ON_WEB1} doctor")
     print(report)

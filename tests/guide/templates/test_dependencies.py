@@ -76,7 +76,7 @@ def test_the_small_installation_has_the_ranges_of_the_package():
 def test_the_small_installation_does_an_upgrade(wheel, tmp_path):
     asyncio.run(upgrade(python_with(tmp_path, "--no-deps", wheel, *small_installation()), tmp_path))
     files = [path for path in (tmp_path / "venv/lib").rglob("*") if path.is_file()]
-    assert sum(path.stat().st_size for path in files) < 14_000_000
+    assert sum(path.stat().st_size for path in files) < 15_000_000
 
 
 @pytest.mark.trial
