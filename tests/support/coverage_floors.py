@@ -10,10 +10,10 @@ from pathlib import Path
 
 # In percent. Never lower one: write the missing test, or delete a branch that nothing can reach.
 FLOORS = {
-    "core/": 70,
-    "core/assessment/": 60,
-    "core/data/": 60,
-    "core/raising/": 70,
+    "core/": 77,
+    "core/assessment/": 65,
+    "core/data/": 68,
+    "core/raising/": 79,
     "core/rollout/": 97,
 }
 _SLACK = 2  # so many points above its floor, a figure could fall unnoticed
