@@ -15,20 +15,22 @@ from contextlib import AsyncExitStack, suppress
 from itertools import count
 from pathlib import Path
 
-import aiohttp
+import aiohttpfrom functools import partial
+
 import pytest
 
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.testing.child import Child
 from tests.guide.blocks import GUIDE, PAGES, blocks
+from tests.guide.starters import append, edit, prose, quoted_from
 from tests.guide.reader import Reader
 from tests.support.rabbitmq import rabbitmq
 from tests.support.waiting import eventually, until
 
 PAGE = "start-celery"
 BIN = Path(sys.executable).parent
-TEXT = " ".join(PAGES[PAGE].read_text().split())
+TEXT, quoted = prose(PAGE), partial(quoted_from, PAGE)
 
 # The application before the reader has changed it. A request tells its order's number to `book`
 # through a header of the task, so that the code of the page needs no further argument.
@@ -106,25 +108,6 @@ SERVERS = {
     "Django": "gunicorn web --workers 2 --bind 127.0.0.1:{port}",
     "FastAPI": "uvicorn web:app --port {port} --no-access-log",
 }
-
-
-def quoted(words):
-    """Return words that the page has in its prose."""
-    assert f"`{words}`" in TEXT
-    return words
-
-
-def edited(file, old, new):
-    """Change the lines of a template that have `old`, all of which must be marked."""
-    lines = [line for line in file.read_text().splitlines() if old in line]
-    assert lines
-    assert all("# CHANGE" in line for line in lines)
-    file.write_text(file.read_text().replace(old, new))
-
-
-def append(file, *texts):
-    with file.open("a") as opened:
-        opened.write("\n".join(("", *texts, "")))
 
 
 def variables_of_the_image():
@@ -207,23 +190,23 @@ class Platform:
 def make_releases(home, framework, start, middleware, gated):
     """Add the releases "good" and "bad" beside the directory "first", which has the templates."""
     first, good, bad = (home / name for name in ("first", "good", "bad"))
-    edited(first / "celery_app.py", '"REDIS_URL"))', '"REDIS_URL"), include=["tasks"])')
+    edit(first / "celery_app.py", '"REDIS_URL"))', '"REDIS_URL"), include=["tasks"])')
     if framework == "Django ASGI":
         last = "application = NodeMiddleware(application, node, unguarded=probes, stops_node=True)"
         middleware = middleware.replace(middleware.splitlines()[-1], quoted(last))
     if "Django" in framework:
         assert quoted('"upgrades.middleware"') in WEB[framework]
         for line in ("from peerupgrade.integrations.django", "middleware ="):
-            edited(first / "upgrades.py", f"# {line}", line)
+            edit(first / "upgrades.py", f"# {line}", line)
     append(first / "web.py", WEB[framework], start, "" if framework == "Django" else middleware)
     append(first / "tasks.py", TASKS)
     shutil.copytree(first, good, ignore=shutil.ignore_patterns("run"))
     append(first / "tasks.py", FIRST)
     append(good / "tasks.py", gated)
-    edited(good / "upgrades.py", "CHANGES: list[str] = []", quoted('CHANGES = ["cents"]'))
+    edit(good / "upgrades.py", "CHANGES: list[str] = []", quoted('CHANGES = ["cents"]'))
     append(good / "celery_app.py", quoted('backlog.drain_before("cents")'))
     shutil.copytree(good, bad)
-    edited(bad / "upgrades.py", '["cents"]', '["cents", "coupons"]')
+    edit(bad / "upgrades.py", '["cents"]', '["cents", "coupons"]')
     (bad / "bug").touch()
 
 

@@ -12,22 +12,24 @@ from collections import Counter
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-import aiohttp
+import aiohttpfrom functools import partial
+
 import pytest
 
 from peerupgrade import __version__
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from tests.guide.blocks import PAGES, blocks
+from tests.guide.starters import append, edit, prose, quoted_from
 from tests.guide.reader import Reader
-from tests.guide.test_start_celery import append, variables_of_the_image
+from tests.guide.test_start_celery import variables_of_the_image
 from tests.support.control_plane import ControlPlane
 from tests.support.programs import program
 from tests.support.waiting import until
 
 PAGE = "start-kubernetes"
 BIN = Path(sys.executable).parent
-TEXT = " ".join(PAGES[PAGE].read_text().split())
+TEXT, quoted = prose(PAGE), partial(quoted_from, PAGE)
 EUROS, CENTS = "1.50 euros", "150 cents"
 
 # A release with the file "bug" fails its requests. Each answer names the release that gave it.
@@ -87,20 +89,6 @@ def price():
     acting = open(os.environ["POD_ROOT"] + "/run/acting/version").read().strip()
     return {CENTS!r} if acting in ("cents", "coupons") else {EUROS!r}
 """
-
-
-def quoted(words):
-    """Return words that the page has in its prose."""
-    assert f"`{words}`" in TEXT
-    return words
-
-
-def edit(file, old, new):
-    """Change the lines of a template that have `old`, all of which must be marked."""
-    lines = [line for line in file.read_text().splitlines() if old in line]
-    assert lines
-    assert all("# CHANGE" in line for line in lines)
-    file.write_text(file.read_text().replace(old, new))
 
 
 class Team:
