@@ -7,7 +7,7 @@ from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.reports import reported_health
 from peerupgrade.core.model.member import Crash, Health, HealthState, MembershipState, ProcessReport
-from peerupgrade.core.model.record import Bake, LevelBake
+from peerupgrade.core.model.record import Bake, LevelBake, Setback, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
@@ -268,3 +268,38 @@ def test_a_feature_that_waits_for_the_time_of_its_level_says_how_to_end_that():
     with pytest.raises(RefusedError) as refused:
         require_level(state, 9, "a freeze")
     assert "peerupgrade bake end" in refused.value.hint
+
+
+@pytest.mark.parametrize(("earlier", "is_routine"), [(0, False), (1, True)])
+def test_only_the_first_setback_of_a_release_stays_in_the_history(earlier, is_routine):
+    upgrade = UpgradeInProgress("1.0", 1, Setback("before", 1, earlier) if earlier else None)
+    state = snapshot(record(bake=BAKE, upgrade=upgrade), new("a"), FAILING)
+    void = next_decision(state, BEGAN_MS, MasterKnowledge())
+    why = "9 of 9 requests have failed on b"
+    assert (void.kind, void.inputs, void.is_routine) == (DecisionKind.BAKE_VOID, why, is_routine)
+    assert void.record.upgrade.setback == Setback(why, BEGAN_MS, earlier + 1)
+    state = snapshot(replace(void.record, bake=BAKE), new("a"))
+    baked = next_decision(state, ENDS_MS, MasterKnowledge())
+    assert (baked.kind, baked.inputs, baked.is_routine) == (DecisionKind.BAKED, "2.0: a", False)
+
+
+def test_a_newer_version_begins_its_own_time_once_all_members_are_ready():
+    newer = replace(new(), installed=V("3.0"))
+    state = snapshot(record(level=4, bake=OVER), newer)
+    began = next_decision(state, ENDS_MS, MasterKnowledge())
+    assert (began.kind, began.record.bake.later) == (
+        DecisionKind.BAKE_BEGAN,
+        ((V("3.0"), ENDS_MS),),
+    )
+    starting = snapshot(state.record, replace(newer, health=STARTING))
+    assert due_bake(starting, ENDS_MS, 0)[0] == OVER
+
+
+def test_the_history_shows_the_beginning_and_the_end_of_the_time_of_a_level():
+    def kind(level_bake, now_ms):
+        state = snapshot(record("2.0", level_bake=level_bake), new(highest_level=9))
+        return next_decision(state, now_ms, MasterKnowledge()).kind
+
+    assert kind(None, BEGAN_MS) is DecisionKind.BAKE_BEGAN
+    assert kind(LevelBake(9, BEGAN_MS), ENDS_MS) is DecisionKind.BAKED
+    assert kind(LevelBake(8, BEGAN_MS), ENDS_MS) is DecisionKind.BAKE_BEGAN

@@ -14,7 +14,7 @@ from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.model.record import UpgradeInProgress
+from peerupgrade.core.model.record import Repartition, UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
 from tests.core.builders import V, member, record, snapshot
@@ -341,3 +341,19 @@ def test_the_remaining_time_needs_a_measured_speed(converted, started_at_ms, rem
     notes = documents({"1.0": 4}, converted=converted, started_at_ms=started_at_ms)
     (progress,) = conversion_progress(snapshot(SETTLED, collections=notes), 5000)
     assert progress.remaining_s == remaining_s
+
+
+def test_counters_and_scans_count_only_for_the_servers_that_have_answered():
+    state, watch = snapshot(SETTLED, partitions=("x", "y")), ConversionWatch()
+    watch.snapshot_read(replace(state, partitions=("x", "")))
+    assert not watch.has_current_counters(state)
+    watch.snapshot_read(state)
+    watch.next_request(state, 1, 3, "token")
+    watch.collection_audited("notes 0", Audited(True, 0))
+    assert watch.scanned_collections(state) == {"notes 0"}
+    assert watch.scanned_collections(replace(state, partitions=("x", "restarted"))) == set()
+
+
+def test_no_data_is_pending_while_it_is_moved_to_other_partitions():
+    moving = replace(SETTLED, repartition=Repartition(1, 3, "ann", "", 1, 10))
+    assert not is_data_pending(snapshot(moving))

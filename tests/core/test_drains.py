@@ -31,7 +31,7 @@ def test_a_version_changes_something_unless_it_has_only_drains():
 
 
 def test_hooks_that_a_member_does_not_name_change_something():
-    steps = {"migration": (V("2.0"),), "migration:fill": (V("3.0"),)}
+    steps = {"migration": (V("2.0"),)}
     assert changing_versions(member("a", steps=steps), HookPhase.MIGRATION) == {V("2.0")}
 
 

@@ -11,17 +11,19 @@ from peerupgrade.core.messages.effects import SetTimer, Timer
 from peerupgrade.core.messages.inputs import BroadcastReceived, PersistFailed, TimerFired
 from peerupgrade.core.messages.replies import Refused, View
 from peerupgrade.core.messages.requests import Attach, Commit
-from peerupgrade.core.model.record import UpgradeInProgress
+from peerupgrade.core.model.record import Downgrade, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.freezes import AddFreeze
+from peerupgrade.core.raising.level import next_level
 from peerupgrade.core.refusals import refusal_error
 from peerupgrade.core.rollout.commands import ChangeRollout, StartRollout, apply_command
 from peerupgrade.errors import RefusedError
 from tests.core.bench import Bench
 from tests.core.builders import V, member, record, snapshot
+from tests.core.rollouts import rollout
 from tests.support.values import replace
 
 
@@ -135,3 +137,18 @@ def test_a_lost_level_is_not_restored_past_a_member():
     persisted = replace(store.record, revision=11, level=2)
     attaching = Attach(member("a", highest_level=2), persisted, 0)
     assert Bench(store).do(attaching).rule == Rule.LEFT_BEHIND
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"rollout": rollout()},
+        {"downgrade": Downgrade(V("0.5"), "ann", "", 1)},
+        {"settled_revision": 4},
+        {"data": V("0.5")},
+    ],
+)
+def test_it_waits_for_every_other_change(changes):
+    newer = member("a", highest_level=2)
+    assert next_level(snapshot(record(), newer)) == 2
+    assert next_level(snapshot(record(**changes), newer)) is None

@@ -286,3 +286,27 @@ def test_skipped_documents_are_restored_only_in_partitions():
     restore = replace(RESOLVE, action="restore", formats=("1.0",))
     _, (_, part, own) = converse(restore, PARTED, [view(), Resolved(2), Resolved(2)])
     assert (part.request.formats, own.request.formats, own.request.done) == (("1.0",), (), 2)
+
+
+@pytest.mark.parametrize(("key", "partitions"), [("", 2), ("k", 1)])
+def test_a_decision_about_one_document_goes_only_to_its_partition(key, partitions):
+    parted = record(partitions=2)
+    replies = [view(parted), *[Resolved(1)] * partitions, Resolved(partitions)]
+    assert result(replace(RESOLVE, key=key), parted, replies) == Resolved(partitions)
+
+
+def test_a_scan_does_not_ask_a_partition_that_it_has_read_to_its_end():
+    scan = Scan("notes", "@0.2.0:,17", 5)
+    reply, (question,) = converse(scan, record(partitions=2), [Scanned("0", ())])
+    assert (reply.cursor, question.place.partition, question.request.cursor) == ("0", 1, "17")
+
+
+def test_a_commit_is_not_durable_unless_the_store_confirms_it_too():
+    assert not result(commit("server"), PARTED, [Done(view()), Done(view(), durable=False)]).durable
+
+
+def test_the_clusters_own_store_counts_the_documents_that_must_leave_it():
+    moving = replace(MOVING, layout=2)
+    own, part = snapshot(moving, collections=documents({"1.0": 3})), SnapshotRead(snapshot(moving))
+    read = result(ReadSnapshot(), moving, [SnapshotRead(own), part, part])
+    assert read.snapshot.unmoved == {"notes": 3}

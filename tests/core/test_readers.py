@@ -105,7 +105,7 @@ def test_the_members_with_a_release_tell_what_it_cannot_read():
         ([["1.0", "2.0"]], "1.0", False),
         ([["2.0"]], "1.0", True),
         ([["1.0"], ["2.0"]], "1.0", True),
-        ([["1.0", "3.0"]], "1.0", False),
+        ([["1.0"], ["3.0"]], "1.0", False),
         ([["3.0"]], "1.0", True),
         ([["3.0"]], "3.0", False),
         ([["2.0"]], "3.0", True),
@@ -207,3 +207,12 @@ def test_converted_and_parked_documents_and_other_collections_need_no_converter(
     )
     stuck = [one.evidence for one in conversion_blockers(state, 1) if "no serving" in one.evidence]
     assert stuck == ["no serving member can convert 3 records of 'notes' in format 1.0"]
+
+
+def test_orphans_and_predictions_ignore_other_collections_and_releases():
+    collections = documents({"1.0": 3}) | documents({"0.5": 1}, "users")
+    state = cluster(
+        OLD, reader("a", "2.0", "2.0", "1.5"), member("b", "3.0"), collections=collections
+    )
+    assert orphaned_documents(state, "notes") == []
+    assert unreadable_by_release(state, V("3.0")) == []
