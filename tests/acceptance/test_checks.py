@@ -54,6 +54,7 @@ async def test_worse_numbers_than_those_of_other_nodes_pause_the_rollout(agents)
     assert any(problem in one["inputs"] for one in history["entries"])
 
 
+@pytest.mark.trial
 async def test_worse_numbers_can_bring_the_old_release_back(agents):
     await upgrade(agents, 0.5, "--on-unhealthy", "all")
     assert await installed(agents) == ["1.0"] * 3

@@ -60,7 +60,7 @@ async def test_each_runs_once_and_a_migration_forbids_the_way_back(agents):
     assert "the migration hooks for 2.0 have run" in " ".join(said.split())
 
 
-@pytest.mark.parametrize("phase", ["before", "migration"])
+@pytest.mark.parametrize("phase", [pytest.param("before", marks=pytest.mark.trial), "migration"])
 async def test_it_runs_again_after_a_rollback(agents, phase):
     (agents.directory / "migration").write_text("echo 'peerupgrade: rollback is safe'")
     await agents.form("a", **settings(agents, phase))
@@ -120,7 +120,10 @@ async def test_the_remedy_of_a_broken_migration_lets_its_fix_through(agents):
     assert runs(agents)[-1] == "migration 2.0 2.1"
 
 
-@pytest.mark.parametrize(("command", "times"), [("skip-migration", 1), ("run-migration", 2)])
+@pytest.mark.parametrize(
+    ("command", "times"),
+    [pytest.param("skip-migration", 1, marks=pytest.mark.trial), ("run-migration", 2)],
+)
 async def test_after_a_restore_an_operator_decides_whether_it_runs_again(agents, command, times):
     await agents.form("a", **settings(agents, "migration"))
     restore = back_up(agents.settings["STORE"], "default")

@@ -112,6 +112,7 @@ async def test_what_is_written_after_the_preview_is_named_at_the_end(walk):
     assert "lost" not in (await run(walk, "downgrade start 1.0 --convert-back --wait"))[1]
 
 
+@pytest.mark.trial
 async def test_an_aborted_conversion_names_its_losses_too(walk):
     await with_notes(walk)
     notes = await upgrade(walk, register_2)
@@ -135,7 +136,7 @@ async def test_a_rollback_that_is_stuck_does_not_say_that_no_action_is_needed(wa
         assert "stuck on 1 parked record" in said
 
 
-@pytest.mark.parametrize("partitions", [1, 2])
+@pytest.mark.parametrize("partitions", [1, pytest.param(2, marks=pytest.mark.trial)])
 async def test_skipped_records_come_back_under_a_release_that_reads_them(walk, partitions):
     notes = await stuck_on_odd_notes(walk, "odd", "rewritten", partitions=partitions)
     await walk.command("data", "skip", "notes")

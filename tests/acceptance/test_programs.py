@@ -79,6 +79,7 @@ async def test_a_release_that_dies_is_installed_on_one_node_only(agents):
     assert status["acting"] == "1.0"
 
 
+@pytest.mark.trial
 async def test_a_dead_program_holds_the_acting_version(agents):
     await form(agents, "a", "b", failing="2.0", seconds=0.3, healthy_after_s="2")
     for name in "ab":

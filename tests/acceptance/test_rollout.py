@@ -212,6 +212,7 @@ async def test_a_rollout_survives_kills_and_repeats_no_step(strike, tmp_path):
     assert await struck(strike, tmp_path) == []
 
 
+@pytest.mark.trial
 async def test_a_release_that_one_node_cannot_get_takes_no_node_down(agents):
     release = agents.directory / "release-of-c"
     others = {name: {"prepare_command": "true"} for name in "ab"}
@@ -485,6 +486,7 @@ async def test_a_retry_runs_the_task_on_a_node_that_was_left_out_after_it_failed
     assert sorted(path.stem for path in where.glob("*.patched")) == ["a", "b"]
 
 
+@pytest.mark.trial
 async def test_an_upgrade_can_be_rolled_back_after_a_restart_of_all_nodes(agents):
     await form(agents, "a", "b")
     await agents.ask("a", "hold", "--reason", "not yet")

@@ -35,9 +35,9 @@ def commands(agents):
 @pytest.mark.parametrize(
     ("scheme", "before", "after"),
     [
-        ("pep440", "2024.01.15", "2024.02.01"),
+        pytest.param("pep440", "2024.01.15", "2024.02.01", marks=pytest.mark.trial),
         ("semver", "1.2.3-4-g001ab", "1.2.3-4-gffe12"),  # another build
-        ("debian", "8u292", "1:17.2.6-0.el8"),
+        pytest.param("debian", "8u292", "1:17.2.6-0.el8", marks=pytest.mark.trial),
         ("list", "f00d", "0ff1ce"),
     ],
 )
