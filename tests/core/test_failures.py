@@ -1,8 +1,8 @@
-"""Each row of the master's table of responses applies where it should, and nowhere else."""
+"""The master responds to failures in real records; `test_response_rows.py` checks the table."""
 
 import pytest
 
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.record import Downgrade
 from peerupgrade.core.model.rollout import TurnState, TurnStep
@@ -11,6 +11,7 @@ from peerupgrade.core.rollout.catching_up import catch_up_release
 from peerupgrade.core.rollout.failures import handle_failed_step, handle_unhealthy
 from tests.core.builders import V, are_down, member, record, snapshot
 from tests.core.rollouts import HEALTHY, NOW_MS, UNKNOWN, at, health, rollout, turn, upgraded, view
+from tests.core.turns import back
 from tests.support.values import replace
 
 PREPARE, DRAIN, LEAVE, INSTALL, RESTART, VERIFY, RETURN, UNDRAIN = TurnStep
@@ -21,11 +22,6 @@ SLOW = Health(HealthState.UNHEALTHY, "latency", by_checks=True)
 AUTOMATIC = {"on_unhealthy": OnUnhealthy.ALL}
 BACK = {"rollback": True, "last_good": OLD}
 GO_BACK = turn(id="3.20", version=OLD, restores=True)
-
-
-def back(step, state=RUNNING, **changes):
-    changes = {"turn": "3.20", "version": OLD, "before": NEW, "restores": True, **changes}
-    return at(step, state, **changes)
 
 
 def decide(running, *members, down=(), acting="1.0"):
@@ -144,6 +140,14 @@ def test_a_member_that_undoes_its_installation_is_not_cut_short():
     assert decide(rollout(turn()), undoing) is None
 
 
+def test_an_unprepared_release_that_stays_unhealthy_ends_its_turn_to_get_another():
+    failing = member("a", turn_progress=back(RETURN, skipped_prepare=True), health=BROKEN)
+    shown = view(failing, rollout=rollout(GO_BACK, **BACK))
+    decision = handle_unhealthy(shown, NOW_MS, are_down(()))
+    assert decision.record.rollout.turns == (replace(GO_BACK, abandoned=True, restores=False),)
+    assert decision.inputs == "a does not work with 1.0, and prepares it unless it recovers"
+
+
 def test_a_release_that_was_not_prepared_gets_its_time_to_start():
     starting = member("a", turn_progress=back(RETURN, skipped_prepare=True), health=UNKNOWN)
     assert decide(rollout(GO_BACK, **BACK), starting) is None
@@ -178,6 +182,8 @@ OUTAGES = {
     "the others may still recover": (
         rollout(**PAUSED, turn_ended_at_ms=NOW_MS - 19_000), [GIVEN_UP], False),
     "a retry runs": (rollout(replace(GO_BACK, attempt=2), **PAUSED), [STUCK], False),
+    "the newer release had failed here": (
+        rollout(**PAUSED), [replace(STUCK, turn_progress=back(RETURN, DRAINED))], False),
     "the member was skipped": (rollout(**PAUSED, skipped=("a",)), [GIVEN_UP], False),
     "it went back in an earlier rollout": (rollout(**PAUSED, id="3.25"), [GIVEN_UP], False),
 }  # fmt: skip
@@ -199,6 +205,7 @@ def test_the_release_that_last_worked_is_restored_if(case):
         (member("b", turn_progress=back(RETURN, DRAINED, turn="3.15", before=OLD)), False),
         (member("b", turn_progress=back(RETURN, DRAINED, turn="2.5")), False),
         (member("b", "2.0", membership=MembershipState.STANDBY), False),
+        (member("b", turn_progress=at(RETURN, DRAINED, before=V("1.5")), health=BROKEN), False),
         (WITNESS, False),
     ],
 )
@@ -230,6 +237,13 @@ def test_a_dead_host_does_not_show_that_the_older_release_fails():
 
 def test_the_pause_after_a_restoration_still_says_what_had_failed():
     assert "(a: return failed)" in decide(rollout(GO_BACK, **PAUSED), STUCK).pause.reason
+
+
+def test_a_restoration_turns_the_rollback_into_an_upgrade_that_is_not_rolled_back_again():
+    running = rollout(GO_BACK, **PAUSED, **AUTOMATIC, cause="b fails its probes")
+    changed = decide(replace(running, preparing=(turn("b", id="3.21"),)), STUCK, WITNESS)
+    assert (changed.rollback, changed.cause, changed.preparing) == (False, "", ())
+    assert (changed.strategy.on_unhealthy, changed.excused) == (OnUnhealthy.PAUSE, ("a", "b"))
 
 
 def test_a_restoration_leaves_the_options_of_a_downgrade_alone():
@@ -297,6 +311,16 @@ def test_a_broken_old_host_counts_only_if_it_does_not_need_its_peers(coped, expe
 def test_a_slow_start_beside_a_broken_host_is_waited_for(how, changes):
     running = replace(BESIDE, **how)
     assert decide(running, upgraded("a", 0, health=BROKEN), starting(**changes)) is None
+
+
+def test_a_host_that_goes_back_is_no_second_broken_host():
+    going_back = starting(turn_progress=back(VERIFY, turn="3.11", undo_began=0))
+    assert decide(BESIDE, upgraded("a", 0, health=BROKEN), going_back) is None
+
+
+def test_a_later_report_gives_a_host_that_has_returned_no_more_time():
+    changed = decide(BESIDE, upgraded("a", 0, health=BROKEN), starting(changed_at_ms=NOW_MS - 1000))
+    assert response(changed) == "pause"
 
 
 def test_two_broken_hosts_wait_for_the_install_step_of_a_third():
@@ -374,6 +398,15 @@ def test_a_late_host_waits_for_a_verified_store_and_for_a_downgrade():
     assert catch_up_release(snapshot(record(None), member("b", "2.0"))) is None
     lowering = record("2.0", downgrade=Downgrade(OLD, "ann", "", 1))
     assert catch_up_release(replace(shown, record=lowering)) is None
+
+
+def test_a_late_host_installs_nothing_in_a_freeze():
+    frozen = record("2.0", freezes=(Freeze("always", 0, 2 * NOW_MS, "ann", "sale"),))
+    assert catch_up_release(snapshot(frozen, member("b", "2.0"))) is None
+
+
+def test_a_late_host_does_not_get_the_release_that_a_rollout_still_tries():
+    assert catch_up_release(view(upgraded("b", 1), rollout=rollout(last_good=OLD))) == OLD
 
 
 def test_a_restart_does_not_change_the_release_for_a_late_host():

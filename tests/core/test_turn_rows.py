@@ -1,7 +1,7 @@
 """Every row of the table of a turn has a case; `cases.py` explains how a case is checked.
 
-The facts are plain values here. `test_turn_table.py` derives them from real records, and checks
-what the moves and actions do.
+The facts are plain values here. `test_turn_table.py` and `test_turn_moves.py` derive them from real
+records, and check what the moves and actions do.
 """
 
 from functools import partial

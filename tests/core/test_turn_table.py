@@ -1,4 +1,4 @@
-"""Each row of the table of a turn applies where it should, and nowhere else."""
+"""A node with real records does what its turn requires; `test_turn_rows.py` checks the table."""
 
 import pytest
 
@@ -11,11 +11,24 @@ from peerupgrade.core.model.member import Health, HealthState, MembershipState, 
 from peerupgrade.core.model.notes import PREPARE_NOTE
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy
-from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.rollout.turn_states import Course, state_of
-from tests.core.builders import V, member, record, snapshot
+from tests.core.builders import V, record
 from tests.core.rollouts import HEALTHY, UNKNOWN, at, ended, health, rollout, turn
-from tests.core.turns import NOW_S, TURN, does, node, saves, says
+from tests.core.turns import (
+    NOW_S,
+    TURN,
+    back,
+    does,
+    lagging,
+    late,
+    node,
+    partial,
+    prepared,
+    saves,
+    says,
+    task,
+    unheard,
+)
 from tests.support.values import replace
 
 PREPARE, DRAIN, LEAVE, INSTALL, RESTART, VERIFY, RETURN, UNDRAIN = TurnStep
@@ -31,37 +44,6 @@ GO_BACK = turn(id="3.20", version=OLD, restores=True)
 IN_ROLLBACK = {"rollback": True, "last_good": OLD}
 AUTOMATIC = {"on_unhealthy": OnUnhealthy.ALL}
 UPGRADED = at(UNDRAIN, ENDED)
-
-
-def partial(step, state=RUNNING, **changes):
-    return at(step, state, partly_installed=True, **changes)
-
-
-def back(step, state=RUNNING, **changes):
-    return at(
-        step, state, **{"turn": "3.20", "version": OLD, "before": NEW, "restores": True, **changes}
-    )
-
-
-def task(step, state=RUNNING, name="restart", **changes):
-    return at(step, state, **{"version": OLD, "task": name, **changes})
-
-
-def late(step, state=RUNNING, **changes):
-    return at(step, state, turn="0.7", **changes)
-
-
-@pytest.mark.parametrize(
-    ("work", "course"),
-    [
-        (at(), Course.UPGRADE),
-        (back(INSTALL), Course.ROLLBACK),
-        (back(INSTALL, undo_began=0), Course.UNDO),
-        (late(INSTALL), Course.CATCH_UP),
-    ],
-)
-def test_the_course_follows_from_the_stored_fields(work, course):
-    assert state_of(work).course is course
 
 
 # --- beginning ------------------------------------------------------------------------------------
@@ -525,11 +507,6 @@ def test_a_working_node_turns_around_only_for_a_release_that_it_has(traits, expe
     assert does(node(NEVER_HAD, ROLLED_BACK, "1.5", within=IN_ROLLBACK, **traits)) == expected
 
 
-def prepared(made, state=ENDED, turn="3.15", version=OLD, attempt=1):
-    made.membership.preparation = at(PREPARE, state, turn=turn, version=version, attempt=attempt)
-    return made
-
-
 @pytest.mark.parametrize(("id_", "note"), [("3.15", ""), ("3.5", PREPARE_NOTE)])
 def test_a_prepare_step_of_an_earlier_rollout_does_not_count(id_, note):
     made = prepared(node(None, GO_BACK, "2.0", prepares=True), turn=id_)
@@ -758,14 +735,6 @@ def test_with_a_store_the_master_decides_what_follows_a_failure(work):
     assert does(node(work, TURN, "2.0", within=AUTOMATIC)) == "nothing"
 
 
-def unheard(work, order=TURN, **traits):
-    """Return a node that has stopped serving, and whose report of that has not arrived."""
-    made = node(work, order, **traits)
-    registration = made.membership.registration
-    registration.reported = replace(registration.reported, membership=SERVING)
-    return made
-
-
 @pytest.mark.parametrize(
     ("work", "order", "is_cut_off", "expected"),
     [
@@ -846,16 +815,6 @@ def test_a_node_that_has_given_up_its_interrupted_drain_step_returns():
 
 
 # --- catching up (R84) ----------------------------------------------------------------------------
-
-
-def lagging(work=None, *, age_s=0.0, **traits):
-    traits = {"state": STANDBY, "catches_up": True, **traits}
-    made = node(work, None, within=False, acting="2.0", **traits)
-    own = made.membership
-    own.disk.saved = replace(own.disk.saved, record=None)
-    own.rule = Rule.INSTALLED_BELOW_ACTING
-    own.snapshot, own.snapshot_s = snapshot(own.view.record, member("b", "2.0")), NOW_S - age_s
-    return made
 
 
 def test_a_late_host_chooses_its_release_from_what_it_has_just_read():

@@ -18,16 +18,19 @@ from peerupgrade.core.messages.replies import View
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.probing import Probing
+from peerupgrade.core.model.rollout import TurnState, TurnStep
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.versions import Behaviour
 from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
-from peerupgrade.core.rollout.turn_facts import Attempt, attempt_key
-from tests.core.builders import V, record
-from tests.core.rollouts import rollout, turn
+from peerupgrade.core.rollout.turn_facts import Attempt, Facts, attempt_key
+from tests.core.builders import V, member, record, snapshot
+from tests.core.rollouts import at, rollout, turn
 from tests.support.values import replace
 
 NOW_S = 100.0
 TURN = turn()
+OLD, NEW = V("1.0"), V("2.0")
 
 
 def node(work=None, order=TURN, installed="1.0", *, within=None, acting="1.0", **traits):
@@ -76,6 +79,56 @@ _STATES = {
     MembershipState.AWAY: NodeState.AWAY,
     MembershipState.STANDBY: NodeState.STANDBY,
 }
+
+
+def partial(step, state=TurnState.RUNNING, **changes):
+    return at(step, state, partly_installed=True, **changes)
+
+
+def back(step, state=TurnState.RUNNING, **changes):
+    return at(
+        step, state, **{"turn": "3.20", "version": OLD, "before": NEW, "restores": True, **changes}
+    )
+
+
+def task(step, state=TurnState.RUNNING, name="restart", **changes):
+    return at(step, state, **{"version": OLD, "task": name, **changes})
+
+
+def late(step, state=TurnState.RUNNING, **changes):
+    return at(step, state, turn="0.7", **changes)
+
+
+def prepared(made, state=TurnState.ENDED, turn="3.15", version=OLD, attempt=1):
+    made.membership.preparation = at(
+        TurnStep.PREPARE, state, turn=turn, version=version, attempt=attempt
+    )
+    return made
+
+
+def unheard(work, order=TURN, **traits):
+    """Return a node that has stopped serving, and whose report of that has not arrived."""
+    made = node(work, order, **traits)
+    registration = made.membership.registration
+    registration.reported = replace(registration.reported, membership=MembershipState.SERVING)
+    return made
+
+
+def lagging(work=None, *, age_s=0.0, **traits):
+    traits = {"state": MembershipState.STANDBY, "catches_up": True, **traits}
+    made = node(work, None, within=False, acting="2.0", **traits)
+    own = made.membership
+    own.disk.saved = replace(own.disk.saved, record=None)
+    own.rule = Rule.INSTALLED_BELOW_ACTING
+    own.snapshot, own.snapshot_s = snapshot(own.view.record, member("b", "2.0")), NOW_S - age_s
+    return made
+
+
+def facts_of(made):
+    made._read_turn()
+    own, is_cut_off = made.membership, made._is_cut_off(NOW_S)
+    step = own.disk.saved.turn_progress, made.running, made._attempt
+    return Facts(own, made.prober, made.preparation, made._turn, *step, NOW_S, is_cut_off)
 
 
 def saves(made, outcome=None, note=""):
