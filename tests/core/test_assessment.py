@@ -178,3 +178,21 @@ def test_only_the_members_that_are_named_get_their_program():
     members = [agent(name, program="celery worker") for name in ("b", "bb")]
     (note,) = assessed(members=(*members, agent("c")), blockers=(OLDER,)).programs
     assert note.text == "celery worker runs as b"
+
+
+def test_a_warning_names_the_program_of_its_member_if_it_has_one():
+    members = agent("a", state="away", program="celery worker"), agent("b", state="away")
+    assert [note.text for note in assessed(members=members).programs] == ["celery worker runs as a"]
+
+
+def test_a_probe_that_gets_its_page_leaves_nothing_unchecked():
+    assert unchecked(agent(evidence="asked", health=answering("status 200"))) == []
+
+
+def test_a_member_that_is_away_is_not_expected_to_know_its_health():
+    assert unchecked(agent(evidence="asked", health=Health(state="unknown"), state="away")) == []
+
+
+def test_an_answer_is_no_good_sign_before_the_health_is_known():
+    assessment = assessed(members=[agent(health=answering("x", state="unknown"))])
+    assert (len(assessment.probes), len(assessment.failed_probes)) == (0, 1)

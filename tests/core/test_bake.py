@@ -190,6 +190,7 @@ def test_a_job_with_an_old_image_is_no_reason_to_deploy_the_old_release(runs, ob
     assert "job joined with the older release 1.0" in blocker.evidence
     assert "deploy 2.0 to whatever still starts with 1.0, such as a cron job" in blocker.remedy
     assert "1.0 again" not in blocker.remedy
+    assert blocker.remedy.startswith("wait") == (runs == 1)
 
 
 OVER = replace(BAKE, is_over=True)

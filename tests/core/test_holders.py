@@ -10,17 +10,27 @@ from msgspec.structs import replace
 
 import peerupgrade
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold
-from peerupgrade.core.model.holders import RECENT_MS, holds_of, is_of_abort, with_own_hold
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holders import (
+    RECENT_MS,
+    holds_of,
+    is_of_abort,
+    recent_owners,
+    with_holds,
+    with_moved_holds,
+    with_own_hold,
+)
+from peerupgrade.core.model.holds import EndedHold, Hold
 from peerupgrade.core.model.notes import downgrade_note, given_up_note
 from peerupgrade.core.model.rollout import EndedRollout
+from peerupgrade.core.model.ways import Act
 from peerupgrade.core.raising.abort_hold import abort_hold, with_due_hold
 from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.raising.hold_orders import change_holds
 from peerupgrade.core.reasons.cluster_reasons import hold as hold_blocker
+from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, record, snapshot
-from tests.core.rollouts import brought
+from tests.core.rollouts import NOW_MS, brought, rollout, view
 
 OF_MASTER = {
     "abort": abort_hold(V("2.0"), "ann", 1),
@@ -190,3 +200,57 @@ def test_an_order_drops_the_holds_that_have_expired():
     expired = snapshot(record(hold=Hold("bob", "deploy", 1, 2)))
     request = change_holds(expired, SetHold("ann", "backup"))
     assert [hold.by for hold in request.hold_list.holds] == ["ann"]
+
+
+@pytest.mark.parametrize(("aborted_by", "owner"), [("bob", "bob"), ("", "ann")])
+@pytest.mark.parametrize("kind", [{}, {"downgrade": True, "version": V("1.0")}])
+def test_the_hold_after_an_abort_belongs_to_whoever_has_ordered_it(kind, aborted_by, owner):
+    aborted = rollout(aborted=True, aborted_by=aborted_by, **kind)
+    after_end = rollout_decision(view(brought("a"), rollout=aborted), NOW_MS, ()).record
+    assert (owners(after_end), after_end.rollout_end.was_held) == ([owner], not kind)
+
+
+def test_the_hold_of_an_abort_is_released_only_as_the_last_remedy():
+    caused = OF_MASTER["abort"]
+    ways = hold_blocker(with_own_hold(record(), caused), caused, 1000).ways
+    assert [way.act for way in ways] == [Act.ROLLBACK, Act.ROLL_OUT, Act.RELEASE]
+
+
+def test_a_hold_of_the_master_replaces_only_the_earlier_one_of_its_kind():
+    held = with_holds(record(), OF_MASTER.values(), 1)
+    again = abort_hold(V("2.1"), "bob", 2)
+    assert holds_of(with_own_hold(held, again)) == (*[*OF_MASTER.values()][1:], again)
+
+
+def test_the_record_remembers_only_recent_owners_who_have_no_hold_now():
+    ann, bob, eve = (Hold(name, "audit", 1) for name in ("ann", "bob", "eve"))
+    held = with_holds(with_holds(record(), [ann, bob], 1), [bob, eve], 1000)
+    assert held.hold_list.ended == (EndedHold("ann", 1000),)
+    later = with_holds(held, [eve], 1000 + RECENT_MS)
+    assert later.hold_list.ended == (EndedHold("bob", 1000 + RECENT_MS),)
+
+
+@pytest.mark.parametrize("stored", [None, Hold("eve", "trial", 2000)])
+@pytest.mark.parametrize(("until_ms", "ended_ms"), [(0, 1000), (9000, 9000)])
+def test_a_hold_that_an_older_node_has_ended_is_dated_by_its_own_times(until_ms, ended_ms, stored):
+    held = replace(after(SetHold("bob", "sale", until_ms)), hold=stored)
+    assert recent_owners(held, ended_ms + RECENT_MS - 1) == {"bob"}
+    assert recent_owners(held, ended_ms + RECENT_MS) == set()
+
+
+def test_a_hold_that_an_older_node_sets_after_the_last_release_counts():
+    released = after(SetHold("ann", "audit"), ReleaseHold("ann"))
+    assert owners(replace(released, hold=Hold("eve", "trial", 2000))) == ["eve"]
+
+
+def test_all_holds_move_with_the_clock_and_stay_in_force():
+    def move(hold):
+        return replace(hold, until_ms=hold.until_ms + 500)
+
+    held = after(SetHold("ann", "audit", 5000), SetHold("bob", "sale", 9000))
+    moved = with_moved_holds(held, move)
+    assert ([hold.until_ms for hold in holds_of(moved)], moved.hold.until_ms) == (
+        [5500, 9500],
+        9500,
+    )
+    assert with_moved_holds(record(), move) == record()

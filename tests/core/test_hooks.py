@@ -330,3 +330,19 @@ def test_the_blocker_of_a_migration_says_what_stops_it():
     assert paused.evidence.endswith("; paused by ann: peak")
     mixed = snapshot(settled(), member("a", "2.0", steps=HAS), member("b", "2.0", steps=COMMANDS))
     assert hook_blockers(mixed, 1)[0].evidence.endswith("but no master can run both")
+
+
+@pytest.mark.parametrize(
+    ("phase", "name", "is_repeatable", "may_be", "is_drain"),
+    [
+        (HookPhase.MIGRATION, "drain-jobs", True, True, True),
+        (HookPhase.MIGRATION, "drain-jobs", False, True, False),
+        (HookPhase.MIGRATION, "backfill", True, False, False),
+        (HookPhase.BEFORE, "drain-jobs", True, False, False),
+    ],
+)
+def test_only_the_migration_of_an_integration_is_known_to_be_a_drain(
+    phase, name, is_repeatable, may_be, is_drain
+):
+    state = HookState(phase, V("2.0"), name, is_repeatable=is_repeatable)
+    assert (state.may_be_drain, state.is_drain) == (may_be, is_drain)

@@ -6,6 +6,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import EndedRollout
 from peerupgrade.core.rollout.commands import AbortRollout, StartRollout, apply_command
 from peerupgrade.core.rollout.decisions import BY_FAILURES
+from peerupgrade.core.rollout.named_abort import latest_rollout, why_nothing_to_abort
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, record, snapshot
 from tests.core.rollouts import brought, ended, refused, rollout, turn, view
@@ -91,3 +92,29 @@ def test_with_an_owner_it_spares_a_rollout_that_another_operator_has_stopped(sho
         assert refused(shown, command) == "nothing_to_abort"
     else:
         assert apply_command(shown, command).rollout.rollback
+
+
+@pytest.mark.parametrize(
+    ("shown", "owner", "why"),
+    [
+        (snapshot(None), "", "there has been no rollout"),
+        (running(version=V("2.1")), "", "the rollout to 2.1 is in progress, started by ann"),
+        (after(version="2.1"), "", "the rollout to 2.1 was the last"),
+        (after(version="1.0", downgrade=True), "", "the downgrade to 1.0 was the last"),
+        (running(rollback=True), "", "the rollout to 2.0 is being rolled back already"),
+        (after(rollback=True), "", "the rollout to 2.0 was rolled back already"),
+        (running(), "bob", "the rollout to 2.0 was started by ann, not by bob"),
+        (after(), "bob", "the rollout to 2.0 was started by an unknown operator, not by bob"),
+        (running(aborted=True, aborted_by="eve"), "", "the rollout to 2.0 was aborted already"),
+    ],
+)
+def test_the_refusal_says_what_has_become_of_the_rollout(shown, owner, why):
+    latest = latest_rollout(shown, V("2.0"))
+    assert why_nothing_to_abort(latest, "2.0", owner, rollback=False, now=False).endswith(why)
+
+
+@pytest.mark.parametrize(
+    ("how", "by"), [({}, "bob"), ({"aborted": True, "aborted_by": "eve"}, "eve")]
+)
+def test_an_abort_belongs_to_the_first_operator_who_has_ordered_it(how, by):
+    assert apply_command(running(**how), abort(now=True)).rollout.aborted_by == by

@@ -53,3 +53,8 @@ def test_a_note_is_recognized_only_by_its_released_wording(recognizes, text):
     assert recognizes(text)
     assert not recognizes(f"the step has printed: {text}")
     assert not recognizes("")
+
+
+def test_only_the_reason_of_an_older_release_names_one():
+    assert notes.read_older_joined("a and b joined with the older release 1.0") == "1.0"
+    assert notes.read_older_joined("a has restarted") is None

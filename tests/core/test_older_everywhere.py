@@ -190,3 +190,8 @@ def test_serving_containers_do_not_hide_the_way_back(ephemeral, command):
     serving = [member(name, "2.0", ephemeral=name in ephemeral) for name in "ab"]
     remedy = refused_release(cluster(*serving, refused_release=REFUSED), NOW_MS)[2]
     assert f"peerupgrade {command}," in remedy if command else "peerupgrade" not in remedy
+
+
+def test_a_member_that_was_stopped_after_its_startup_has_not_failed_to_start():
+    stopped = replace(exited("a"), health=Health(HealthState.HEALTHY))
+    assert list(failed_applications(cluster(stopped), NOW_MS, bool)) == []

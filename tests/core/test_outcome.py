@@ -73,6 +73,8 @@ CASES = {
     "the store may have lost writes": (answer(verified=False), WAITS),
     "an older node says that by a blocker": (answer(fault("store_unverified")), WAITS),
     "a node is not attached to the store": (answer(fault("not_attached")), WAITS),
+    "an outdated report shows a pause": (
+        answer(live=False, rollout=replace(RUNS, pause=Hold())), WAITS),
     "the blockers are not known": (answer(blockers=None), SUCCEEDS),
 
     "the rollout runs": (answer(rollout=RUNS), WAITS),

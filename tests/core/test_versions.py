@@ -13,9 +13,11 @@ from peerupgrade.core.model.schemes import (
     PEP440,
     Scheme,
     are_compatible,
+    last_listed,
     parse_scheme,
     parse_version,
 )
+from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, VersionError
 
 number = st.integers(min_value=0, max_value=10**6)
@@ -328,3 +330,14 @@ def test_a_hash_that_is_a_version_by_chance_is_warned_of_unless_it_is_listed(tex
 )
 def test_dates_counters_and_builds_are_not_taken_for_hashes(text):
     assert advice_for(PEP440, text) == ""
+
+
+@pytest.mark.parametrize(("key", "text"), [("1", "2.0; rm"), ("1a", "2.0"), ("\u0661", "2.0")])
+def test_no_version_has_a_text_or_a_key_that_no_scheme_produces(key, text):
+    with pytest.raises(ValueError, match="is not"):
+        Version(key, text)
+
+
+def test_only_a_list_has_a_last_version():
+    assert last_listed("list\nalder\nbirch").text == "birch"
+    assert last_listed("pep440") is None

@@ -1,0 +1,240 @@
+"""The advice around a downgrade leads where the operator is going, and names what is in the way."""
+
+import pytest
+
+from peerupgrade.core.data.open_jobs import OpenJobs
+from peerupgrade.core.explain.refused_release import refused_release, release_of_workers
+from peerupgrade.core.explain.unwanted_raise import without_unwanted_raise
+from peerupgrade.core.model.collections import CollectionView
+from peerupgrade.core.model.holders import holds_of, with_holds
+from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
+from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.notes import downgrade_note
+from peerupgrade.core.model.record import BackConversion
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.schemes import PEP440
+from peerupgrade.core.model.snapshot import REFUSAL_MS, RefusedRelease
+from peerupgrade.core.model.ways import ASK_WHY, SEE_OTHERS, Act, If, install, run, wait
+from peerupgrade.core.planning.downgrade_plan import with_prospects
+from peerupgrade.core.planning.known_releases import known_releases, unknown_release_warnings
+from peerupgrade.core.reasons.cluster_reasons import hold
+from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.reasons.data_reasons import converting_back
+from peerupgrade.core.reasons.member_reasons import older_version
+from peerupgrade.core.reasons.rollout_reasons import must_wait, remedies_to_end
+from tests.core.builders import V, are_down, member, record, snapshot
+from tests.core.rollouts import NOW_MS, at, ended, health, rollout
+from tests.core.turns import NEW, OLD
+from tests.support.values import replace
+
+# --- while the hold of a downgrade lasts ----------------------------------------------------------
+
+HELD = with_holds(
+    record(), [Hold("ann", downgrade_note("2.0", "slow"), 1), Hold("bob", "audit", 2)], 2
+)
+OF_DOWNGRADE, OF_BOB = (hold(HELD, one, NOW_MS) for one in holds_of(HELD))
+OLDER = Blocker(older_version.code, "a", 1, "a has 1.0", (install(NEW, "a"),))
+RELEASE = run(Act.RELEASE, "--owner", "ann")
+
+
+def advised(blocker, *members, held=HELD):
+    own, of_bob = without_unwanted_raise([blocker, OF_BOB], snapshot(held, *members))
+    assert of_bob == OF_BOB
+    return own
+
+
+def test_a_release_that_would_undo_the_downgrade_is_not_the_first_advice():
+    finish, undo = advised(OF_DOWNGRADE, member("a", "2.0")).ways
+    assert (finish.act, finish.arguments, finish.then) == (Act.INSTALL, ("1.0",), (RELEASE,))
+    assert undo == RELEASE.to("return to 2.0")
+
+
+def test_halfway_through_a_downgrade_the_older_release_is_deployed_first():
+    members = member("a"), member("b", "2.0"), member("c", "2.0")
+    assert advised(OF_DOWNGRADE, *members).ways == (SEE_OTHERS, RELEASE.only(If.DEPLOYED))
+    older = advised(OLDER, *members)
+    assert older.ways == (install(OLD, "b", "c"), install(NEW, "a").only(If.TRUSTED))
+    assert "the cluster was downgraded from 2.0" in older.evidence
+
+
+def test_containers_get_the_older_release_from_their_platform():
+    remedy = advised(OLDER, member("a"), member("b", "2.0", ephemeral=True)).remedy
+    assert remedy.startswith("let the platform finish its deploy of 1.0")
+
+
+def test_an_older_release_that_fails_is_not_spread():
+    assert advised(OLDER, member("a", health=health()), member("b", "2.0")).ways == OLDER.ways
+
+
+@pytest.mark.parametrize("blocker", [OF_DOWNGRADE, OLDER])
+@pytest.mark.parametrize(
+    ("newest", "held"),
+    [
+        pytest.param("1.0", HELD, id="the downgrade is complete"),
+        pytest.param("2.1", HELD, id="a corrected release is being deployed"),
+        pytest.param("2.0", replace(HELD, rollout=rollout()), id="a rollout runs"),
+        pytest.param("2.0", record(), id="there was no downgrade"),
+    ],
+)
+def test_otherwise_the_advice_stays(newest, held, blocker):
+    assert advised(blocker, member("a"), member("b", newest), held=held) == blocker
+
+
+# --- while records are converted back -------------------------------------------------------------
+
+CONVERTS = record(downgraded_from=NEW, back_conversion=BackConversion(NEW))
+DOWNGRADE = rollout(downgrade=True, version=OLD)
+
+
+@pytest.mark.parametrize(
+    ("known", "ways"),
+    [
+        (replace(CONVERTS, rollout=DOWNGRADE, hold=Hold("ann", "", 1)), [run(Act.ABORT)]),
+        (replace(CONVERTS, hold=Hold("ann", "", 1)), [run(Act.RELEASE)]),
+        (CONVERTS, []),
+    ],
+)
+def test_a_conversion_back_can_be_given_up_by_ending_what_keeps_the_version_low(known, ways):
+    _, *added = converting_back(OLDER, known, NOW_MS).ways
+    assert added == [way.to("return to 2.0") for way in ways]
+
+
+PARKED = {"notes": CollectionView(parked={"k": None})}
+
+
+@pytest.mark.parametrize(
+    ("known", "collections", "clause", "first"),
+    [
+        (CONVERTS, {}, "", wait("wait for its end; peerupgrade data show shows the progress")),
+        (CONVERTS, PARKED, ", but it is stuck on 1 parked record", ASK_WHY),
+        (
+            replace(CONVERTS, pause=Hold("ann", "", 1)),
+            {},
+            ", but the conversion of records is paused",
+            ASK_WHY,
+        ),
+        (record(), PARKED, "", remedies_to_end(DOWNGRADE)[0]),
+    ],
+)
+def test_a_refusal_says_if_waiting_for_the_conversion_is_futile(known, collections, clause, first):
+    evidence, ways = must_wait(snapshot(known, collections=collections), DOWNGRADE)
+    assert evidence == f"the downgrade to 1.0 is in progress, started by ann{clause}"
+    assert ways[0] == first
+
+
+def test_a_paused_downgrade_is_not_waited_for():
+    paused = replace(DOWNGRADE, pause=Hold("ann", "", 1))
+    assert must_wait(snapshot(CONVERTS), paused)[1] == remedies_to_end(paused)
+
+
+def test_the_owner_of_a_rollout_is_not_said_to_have_started_its_rollback():
+    evidence, _ = must_wait(snapshot(record()), rollout(rollback=True))
+    assert evidence == "the rollback of the rollout to 2.0 is in progress; its owner is ann"
+
+
+# --- an older release that was refused ------------------------------------------------------------
+
+UPGRADED = record("2.0", level=HIGHEST_LEVEL)
+REFUSED = RefusedRelease("a", "1.0", Rule.INSTALLED_BELOW_ACTING, 1, NOW_MS)
+NEWER_DATA = {"notes": CollectionView({"2.0": 3})}
+BOTH, REVERSIBLE = {"notes": (OLD, NEW)}, {"notes": (NEW,)}
+
+
+@pytest.mark.parametrize(
+    ("refused", "oldest"),
+    [
+        (REFUSED, OLD),
+        (replace(REFUSED, at_ms=NOW_MS - REFUSAL_MS), NEW),
+        (replace(REFUSED, rule=Rule.OTHER_SCHEME), NEW),
+        (None, NEW),
+    ],
+)
+def test_a_release_that_has_just_tried_to_join_may_soon_take_jobs(refused, oldest):
+    seen = snapshot(UPGRADED, member("b", "2.0"), refused_release=refused)
+    assert release_of_workers(seen) == oldest
+
+
+def remedy(*members, known=UPGRADED, **more):
+    return refused_release(snapshot(known, *members, refused_release=REFUSED, **more), NOW_MS)[2]
+
+
+def test_the_advice_for_a_refused_container_names_what_forbids_the_rollback():
+    newer = member("b", "2.0", ephemeral=True, collections=BOTH, reversible=REVERSIBLE)
+    outdated = member("c", membership=MembershipState.STANDBY)
+    assert "to return to 1.0: peerupgrade rollback 1.0, and then" in remedy(newer, outdated)
+    assert "`peerupgrade rollback 1.0` is needed, but is refused because" in remedy(
+        replace(newer, lowest=NEW)
+    )
+    assert "peerupgrade rollback 1.0 --convert-back --wait" in remedy(newer, collections=NEWER_DATA)
+
+
+def test_a_rollback_is_advised_only_once():
+    assert remedy(member("b", "2.0", ephemeral=True, health=health())).count("rollback") == 1
+
+
+# --- the jobs that a downgrade leaves open --------------------------------------------------------
+
+
+def prospects(*members, known=UPGRADED, down=(), **more):
+    return with_prospects(OpenJobs("jobs", OLD), snapshot(known, *members, **more), are_down(down))
+
+
+@pytest.mark.parametrize(
+    ("changes", "down", "newer", "older"),
+    [
+        ({}, "", True, False),
+        ({"installed": OLD}, "", False, True),
+        ({"collections": {}}, "", False, False),
+        ({"membership": MembershipState.AWAY}, "", False, False),
+        ({"lease_until_ms": 1, "lease_ms": 1}, "", False, False),
+        ({}, "a", False, False),
+    ],
+)
+def test_only_a_serving_member_with_the_backlog_may_run_its_jobs(changes, down, newer, older):
+    jobs = prospects(replace(member("a", "2.0", collections={"jobs": ()}), **changes), down=down)
+    assert (jobs.has_workers, jobs.has_older_workers) == (newer, older)
+
+
+@pytest.mark.parametrize(
+    ("acting", "unwritable", "converts_back"),
+    [("2.0", ("new",), True), ("1.0", ("later", "new"), False)],
+)
+def test_the_collections_that_jobs_write_differently_at_the_lower_version(
+    acting, unwritable, converts_back
+):
+    formats = {"old": (OLD,), "both": (OLD, NEW), "new": (NEW,), "later": (V("3.0"),)}
+    known = record(acting, level=HIGHEST_LEVEL)
+    jobs = prospects(member("a", "3.0", collections=formats, reversible={}), known=known)
+    assert (jobs.unwritable, jobs.downgraded) == (unwritable, ("both",))
+    assert jobs.converts_back is converts_back
+
+
+@pytest.mark.parametrize(
+    ("formats", "reversible", "data", "converts_back"),
+    [
+        ((OLD,), REVERSIBLE, {}, False),
+        ((OLD, NEW), REVERSIBLE, {}, True),
+        ((OLD, NEW), None, {}, False),
+        ((OLD, NEW), None, NEWER_DATA, True),
+    ],
+)
+def test_converting_back_is_advised_if_it_is_possible_or_needed(
+    formats, reversible, data, converts_back
+):
+    worker = member("a", "2.0", collections={"notes": formats}, reversible=reversible)
+    jobs = prospects(worker, collections=data)
+    assert jobs.converts_back is converts_back
+
+
+# --- a release that the cluster has never run -----------------------------------------------------
+
+
+def test_the_releases_that_members_and_rollouts_have_left_are_known():
+    known = record("1.8", rollout=rollout(), rollout_end=ended(last_good=V("1.5")))
+    seen = snapshot(known, member("a", "2.0", turn_progress=at()))
+    assert known_releases(seen, PEP440) == {OLD, V("1.5"), V("1.8"), NEW}
+
+
+def test_a_cluster_that_knows_no_release_warns_of_none():
+    assert unknown_release_warnings(OLD, known_releases(snapshot(None), PEP440)) == ()
