@@ -10,11 +10,11 @@ from pathlib import Path
 
 # In percent. Never lower one: write the missing test, or delete a branch that nothing can reach.
 FLOORS = {
-    "core/": 77,
-    "core/assessment/": 65,
+    "core/": 84,
+    "core/assessment/": 100,
     "core/data/": 68,
     "core/raising/": 79,
-    "core/rollout/": 97,
+    "core/rollout/": 98,
 }
 _SLACK = 2  # so many points above its floor, a figure could fall unnoticed
 
