@@ -10,10 +10,12 @@ from peerupgrade.core.model.member import Crash, Health, HealthState, Membership
 from peerupgrade.core.model.record import Bake, LevelBake, Setback, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Strategy
+from peerupgrade.core.model.ways import Act
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.bake import bake_after_raise, due_bake, due_level_bake, is_baked
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.raising.level import require_level
+from peerupgrade.core.reasons.cluster_reasons import bake_time
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from peerupgrade.core.rollout.timing import is_baking
 from peerupgrade.errors import RefusedError
@@ -304,3 +306,9 @@ def test_the_history_shows_the_beginning_and_the_end_of_the_time_of_a_level():
     assert kind(None, BEGAN_MS) is DecisionKind.BAKE_BEGAN
     assert kind(LevelBake(9, BEGAN_MS), ENDS_MS) is DecisionKind.BAKED
     assert kind(LevelBake(8, BEGAN_MS), ENDS_MS) is DecisionKind.BAKE_BEGAN
+
+
+@pytest.mark.parametrize(("times", "first"), [(2, Act.WAIT), (3, Act.ROLLBACK)])
+def test_a_time_that_keeps_starting_over_is_no_longer_waited_for(times, first):
+    upgrade = UpgradeInProgress("1.0", 1, Setback("a has restarted", BEGAN_MS, times))
+    assert bake_time(record(upgrade=upgrade), V("2.0"), BAKE, BEGAN_MS).ways[0].act == first

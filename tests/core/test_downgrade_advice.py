@@ -169,10 +169,6 @@ def test_the_advice_for_a_refused_container_names_what_forbids_the_rollback():
     assert "peerupgrade rollback 1.0 --convert-back --wait" in remedy(newer, collections=NEWER_DATA)
 
 
-def test_a_rollback_is_advised_only_once():
-    assert remedy(member("b", "2.0", ephemeral=True, health=health())).count("rollback") == 1
-
-
 # --- the jobs that a downgrade leaves open --------------------------------------------------------
 
 

@@ -183,7 +183,8 @@ OUTAGES = {
         rollout(**PAUSED, turn_ended_at_ms=NOW_MS - 19_000), [GIVEN_UP], False),
     "a retry runs": (rollout(replace(GO_BACK, attempt=2), **PAUSED), [STUCK], False),
     "the newer release had failed here": (
-        rollout(**PAUSED), [replace(STUCK, turn_progress=back(RETURN, DRAINED))], False),
+        rollout(**PAUSED, cause="b fails its probes"),
+        [replace(STUCK, turn_progress=back(RETURN, DRAINED))], False),
     "the member was skipped": (rollout(**PAUSED, skipped=("a",)), [GIVEN_UP], False),
     "it went back in an earlier rollout": (rollout(**PAUSED, id="3.25"), [GIVEN_UP], False),
 }  # fmt: skip

@@ -332,7 +332,9 @@ def test_dates_counters_and_builds_are_not_taken_for_hashes(text):
     assert advice_for(PEP440, text) == ""
 
 
-@pytest.mark.parametrize(("key", "text"), [("1", "2.0; rm"), ("1a", "2.0"), ("\u0661", "2.0")])
+@pytest.mark.parametrize(
+    ("key", "text"), [("1", "2.0; rm"), ("1", "2" * 999), ("1a", "2.0"), ("\u0661", "2.0")]
+)
 def test_no_version_has_a_text_or_a_key_that_no_scheme_produces(key, text):
     with pytest.raises(ValueError, match="is not"):
         Version(key, text)
