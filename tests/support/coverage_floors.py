@@ -12,8 +12,8 @@ from pathlib import Path
 FLOORS = {
     "core/": 84,
     "core/assessment/": 100,
-    "core/data/": 68,
-    "core/raising/": 79,
+    "core/data/": 100,
+    "core/raising/": 100,
     "core/rollout/": 98,
 }
 _SLACK = 2  # so many points above its floor, a figure could fall unnoticed
