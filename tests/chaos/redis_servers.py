@@ -247,12 +247,17 @@ class WatchedPair(_Servers):
         return Redis(host="127.0.0.1", port=await self._primary(), password=self._password)
 
     async def _until_replaced(self, port):
-        """Wait until the other server is the primary, and this one its replica."""
+        """Wait until the Sentinels have promoted the other server."""
         while await self._primary() == port:
             await asyncio.sleep(0.1)
-        while "role:slave" not in await self.cli("-p", port, "info", "replication"):
+
+    async def _until_paired(self):
+        """Wait until one server follows the other. Hasty Sentinels may swap them a second time."""
+        while True:
+            (port,) = self._servers.keys() - {await self._primary()}
+            if "master_link_status:up" in await self.cli("-p", port, "info", "replication"):
+                return
             await asyncio.sleep(0.1)
-        await self._until_replicated(port)
 
     # --- faults -----------------------------------------------------------------------------------
 
@@ -261,6 +266,7 @@ class WatchedPair(_Servers):
         port = await self._primary()
         await self._restart(port, rng)
         await self._until_replaced(port)
+        await self._until_paired()
         return f"killed {port}"
 
     async def lose_primary(self):
@@ -269,10 +275,9 @@ class WatchedPair(_Servers):
         server, _ = self._servers[port]
         server.kill()
         server.wait()
-        while await self._primary() == port:
-            await asyncio.sleep(0.1)
-        await self.start(port)
         await self._until_replaced(port)
+        await self.start(port)
+        await self._until_paired()
         return f"killed {port}"
 
     async def switch_over(self, _rng):
@@ -281,4 +286,5 @@ class WatchedPair(_Servers):
         while "OK" not in await self._ask_sentinel("sentinel", "failover", "main"):
             await asyncio.sleep(0.5)  # the last one has just ended
         await self._until_replaced(port)
+        await self._until_paired()
         return f"replaced {port}"
