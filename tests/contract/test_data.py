@@ -697,6 +697,18 @@ async def test_lost_fields_are_counted_with_the_write_and_within_limits(stage):
 
 
 @pytest.mark.asyncio
+async def test_the_lost_fields_of_all_records_in_one_batch_add_up(stage):
+    await stage.write(*map(put, "abc"))
+    await raised(stage)
+    read = dict((await convert(stage, Share)).documents)
+    lost = {"a": ("coupon",), "b": (), "c": ("coupon", "colour")}
+    results = tuple(done(read[key], key, lost=names) for key, names in lost.items())
+    await stage.call(Convert(origin(stage), "notes", "2.0", results=results))
+    await stage.call(ReadSnapshot())
+    assert stage.state.collections["notes"].losses == Losses(0, 3, {"coupon": 2, "colour": 1})
+
+
+@pytest.mark.asyncio
 async def test_a_skipped_record_comes_back_unless_it_is_replaced_or_unreadable(stage):
     await stage.write(put("k", b"\n\0kept", ttl_ms=HOUR_MS), put("l"), put("m", format_="0.9"))
     await raised(stage)
