@@ -40,11 +40,16 @@ _PUT_BACK_S = 0.2
 
 @dataclass
 class _Run:
-    """One delivery of a task to this process."""
+    """One delivery of a task to this process.
+
+    `followers` are read at its start, because some releases of Celery remove the next task from the
+    request's chain before they send it.
+    """
 
     task: Task
     request: Any
     headers: dict[str, str]
+    followers: frozenset[str]
     guard: ExitStack = field(default_factory=ExitStack)
     is_sent_again: bool = False
 
@@ -104,7 +109,7 @@ class Tasks:
 
     def _version_to_send(self, name: str, run: _Run | None, stack: ExitStack) -> str | None:
         # The arguments of a later task in a chain or chord were written by the first sender.
-        if run is not None and name in _followers(run):
+        if run is not None and name in run.followers:
             return run.headers.get(VERSION)
         try:
             return stack.enter_context(self._node.guard_sync(f"sending {name}"))
@@ -139,7 +144,8 @@ class Tasks:
 
     def _begin(self, task: Task) -> None:
         request = task.request
-        run = _Run(task, request, _own_headers({**vars(request), **(request.headers or {})}))
+        headers = _own_headers({**vars(request), **(request.headers or {})})
+        run = _Run(task, request, headers, frozenset(_followers(task)))
         _current.set(run)
         try:
             self._check_not_too_new(run.headers.get(VERSION, ""))
@@ -231,11 +237,11 @@ def _is_requeued(task: Task, result: object) -> bool:
     return isinstance(result, Reject) and bool(result.requeue and task.acks_late)
 
 
-def _followers(run: _Run) -> Iterator[str]:
+def _followers(task: Task) -> Iterator[str]:
     """Yield the names of the tasks that a running task's message carries, such as its chain."""
-    request = run.request
+    request = task.request
     left = [request.chain, request.chord, request.callbacks, request.errbacks]
-    if run.task.name.startswith("celery."):  # such as the task that waits for a chord
+    if task.name.startswith("celery."):  # such as the task that waits for a chord
         left += [request.args, request.kwargs]
     while left:
         match left.pop():
