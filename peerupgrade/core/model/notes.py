@@ -115,7 +115,7 @@ def read_wait(note: str) -> HealthWait | None:
 
 
 def is_startup_note(note: str) -> bool:
-    """True for the health note of a node whose application is still in its startup."""
+    """True for the health note of an application in its startup, and for the pause for it (R68)."""
     return note == STARTUP_NOTE
 
 

@@ -13,12 +13,10 @@ from peerupgrade.core.data.progress import due_hooks
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member, MembershipState, StartupNeed
+from peerupgrade.core.model.notes import STARTUP_NOTE, is_startup_note
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot
 from peerupgrade.core.raising.undisturbed import unready_members
-
-# Masters recognise the pause by this text, so it must not change.
-_REASON = "its application has not finished its startup"
 
 
 def waiting_startups(snapshot: Snapshot) -> frozenset[str]:
@@ -38,12 +36,12 @@ def pause_at_raise(snapshot: FormedSnapshot, now_ms: int) -> Hold | None:
     """Return the pause that the record gets together with a higher acting version."""
     # Without a pause, migrations would rule out a downgrade for a release that may never start.
     names = waiting_startups(snapshot)  # mutant: R68
-    return snapshot.record.pause or (Hold(min(names), _REASON, now_ms) if names else None)
+    return snapshot.record.pause or (Hold(min(names), STARTUP_NOTE, now_ms) if names else None)
 
 
 def is_paused_for_startup(record: ClusterRecord) -> bool:
     """True if the acting version rose for a startup, and no startup has succeeded since."""
-    return record.pause is not None and record.pause.reason == _REASON
+    return record.pause is not None and is_startup_note(record.pause.reason)
 
 
 def has_startup_succeeded(snapshot: FormedSnapshot) -> bool:
