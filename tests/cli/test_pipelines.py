@@ -10,12 +10,12 @@ from fake_node import MEMBERS, NOW_MS, RECORD, FakeNode, serving
 
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find, publish, withdraw
-from peerupgrade.cli.change import queueing, upgrade
+from peerupgrade.cli.change import queueing, until_active, upgrade
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.rollout.commands import AbortRollout, StartRollout
-from peerupgrade.errors import ExitCode, NotFoundError, RefusedError
+from peerupgrade.errors import ExitCode, NotFoundError, RefusedError, UnavailableError
 from tests.support.values import replace
 
 OTHER = Rollout("4.12", V("2.0"), "ci-1", "", NOW_MS - 60_000)
@@ -97,6 +97,20 @@ def test_a_refused_start_names_the_owner_even_if_the_node_does_not(node, run, mo
 # --- an abort that names its version --------------------------------------------------------------
 
 
+@pytest.fixture
+def older_node(node, monkeypatch):
+    """A node of a release whose abort takes no version."""
+    call = Client.call
+
+    async def as_older_node(client, endpoint, request):
+        if endpoint.path == "/v1/upgrade/abort" and request.version:
+            raise NotFoundError("Object contains unknown field `version`", hint="upgrade it")
+        return await call(client, endpoint, request)
+
+    monkeypatch.setattr(Client, "call", as_older_node)
+    return node
+
+
 def test_the_node_decides_about_a_named_abort(node, run):
     assert run("upgrade", "abort", "2.0", "--mine", "--by", "ci-1")[0] == ExitCode.OK
     assert node.asked == [AbortRollout("ci-1", version=V("2.0"), owner="ci-1")]
@@ -121,33 +135,41 @@ def test_an_abort_whose_version_is_missing_aborts_nothing(node, run, words):
         (None, replace(DONE, rollback=True), ("2.0",), False),
     ],
 )
-def test_the_command_decides_for_an_older_node(node, run, monkeypatch, rollout, last, words, acts):
-    call = Client.call
-
-    async def as_older_node(client, endpoint, request):
-        if endpoint.path == "/v1/upgrade/abort" and request.version:
-            raise NotFoundError("Object contains unknown field `version`", hint="upgrade it")
-        return await call(client, endpoint, request)
-
-    has(node, rollout, last)
-    monkeypatch.setattr(Client, "call", as_older_node)
+def test_the_command_decides_for_an_older_node(older_node, run, rollout, last, words, acts):
+    has(older_node, rollout, last)
     code, _, err = run("upgrade", "abort", *words, "--rollback")
-    assert (code, bool(node.asked), "nothing was changed" in err) == (ExitCode.OK, acts, not acts)
+    assert (code, bool(older_node.asked)) == (ExitCode.OK, acts)
+    assert ("nothing was changed" in err) == (not acts)
+
+
+@pytest.mark.parametrize("rollout", [OTHER, None])
+def test_the_command_does_not_decide_on_an_outdated_answer(older_node, run, rollout):
+    has(older_node, rollout)
+    older_node.the_report = replace(older_node.the_report, live=False)
+    code, _, err = run("upgrade", "abort", "2.0", "--rollback")
+    assert (code, older_node.asked) == (ExitCode.UNAVAILABLE, [])
+    assert "the current rollout is not known" in err
 
 
 # --- the cluster of a wait ------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    ("cluster", "store"), [("another", "redis://127.0.0.1:1"), ("blue", "redis://127.0.0.1:2")]
+    ("own_store", "cluster", "store"),
+    [
+        ("redis://127.0.0.1:1", "another", "redis://127.0.0.1:1"),
+        ("redis://127.0.0.1:1", "blue", "redis://127.0.0.1:2"),
+        ("", "another", ""),  # these nodes have started their own stores
+        ("", "blue", "redis://127.0.0.1:2"),
+    ],
 )
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_wait_keeps_its_cluster(node, run, monkeypatch, cluster, store, restarts):
+def test_a_wait_keeps_its_cluster(node, run, monkeypatch, own_store, cluster, store, restarts):
     (own,) = find()
     has(node, OTHER)
 
     def publish_own():
-        return publish("blue", "n1", own.url, "secret", store="redis://127.0.0.1:1")
+        return publish("blue", "n1", own.url, "secret", store=own_store)
 
     with ExitStack() as stack:
         url, _ = stack.enter_context(serving(FakeNode()))
@@ -161,6 +183,32 @@ def test_a_wait_keeps_its_cluster(node, run, monkeypatch, cluster, store, restar
         )
         code, _, err = run("upgrade", "status", "--timeout", "10s")
     assert code == ExitCode.OK, err
+
+
+def test_a_wait_for_a_change_tells_its_reason_once(node, run, monkeypatch):
+    def acts_at(version, **state):
+        versions = dict.fromkeys(("acting", "floor", "data"), V(version))
+        return lambda: node.knows(record=replace(RECORD, **versions, **state), members={})
+
+    unsettled = acts_at("2.0", settled_revision=0)
+    unsettled()
+    at_each_poll(monkeypatch, until_active, unsettled, unsettled, acts_at("2.0"))
+    code, _, err = run("upgrade", "status", "--until-active", "2.0", "--timeout", "10s")
+    assert (code, err.count("waiting: some nodes have not switched")) == (ExitCode.OK, 1)
+
+
+def test_a_wait_for_a_change_reports_each_outage_once(node, run, monkeypatch):
+    answers = iter([{"a": "b"}, None, None, {"a": "b"}, None, {}])
+
+    async def what_is_missing(*_):
+        if (missing := next(answers)) is None:
+            raise UnavailableError("no answer")
+        return missing
+
+    at_each_poll(monkeypatch, until_active)
+    monkeypatch.setattr(until_active, "_what_is_missing", what_is_missing)
+    code, _, err = run("upgrade", "status", "--until-active", "2.0")
+    assert (code, err.count("no answer; trying again")) == (ExitCode.OK, 2)
 
 
 # --- a closed pipe --------------------------------------------------------------------------------
