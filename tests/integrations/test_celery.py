@@ -223,8 +223,9 @@ async def test_a_refused_release_ends(shop, words):
     assert shop.lines("waiting") == []
 
 
-@trial
-@pytest.mark.parametrize("words", ["worker -c 1 -l info", "beat -l info"])
+@pytest.mark.parametrize(
+    "words", ["worker -c 1 -l info", pytest.param("beat -l info", marks=trial)]
+)
 async def test_it_also_ends_if_it_is_refused_when_the_store_returns(shop, words):
     await shop.member("2", store=shop.direct)
     shop.link.refuse()
