@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import errno
+import itertools
 import os
 import shutil
 import signal
@@ -205,6 +206,7 @@ def toy(environment, tmp_path, monkeypatch):
     monkeypatch.setenv("PIP_CONFIG_FILE", os.devnull)
     pip = Pip({"package": "toy", "venv": str(environment)})
     asyncio.run(pip.install(context("install", "1.0", "0")))
+    shutil.rmtree(environment / ".peerupgrade-before", ignore_errors=True)  # of an earlier test
     yield pip
     (environment / ".peerupgrade-installs").unlink(missing_ok=True)
 
@@ -398,6 +400,42 @@ def test_dependencies_come_back_with_the_earlier_version(toy, environment, tmp_p
         asyncio.run(shop.install(context("install", "1.0", "2.0")))
     assert {"shop 1.0", "engine 1.0"} <= listed(environment)
     assert installed(shop) == "1.0"
+
+
+@pytest.mark.parametrize("attempts", list(itertools.product((1, 2), repeat=2)), ids=str)
+def test_each_install_brings_its_version_however_often_it_is_repeated(toy, environment, attempts):
+    """An upgrade, its rollback, and the return from that. A repetition has the same context."""
+    turns = (("2.0", "1.0"), ("1.0", "2.0"), ("2.0", "1.0"))
+    for (version, before), count in zip(turns, (*attempts, 1), strict=True):
+        for _ in range(count):
+            asyncio.run(toy.install(context("install", version, before)))
+            assert installed(toy) == version
+            assert complete(environment, version)
+
+
+def test_a_repeated_install_keeps_the_backup_for_a_rollback_without_an_index(toy, monkeypatch):
+    for _ in range(2):
+        asyncio.run(toy.install(context("install")))
+    monkeypatch.delenv("PIP_FIND_LINKS")
+    asyncio.run(toy.install(context("install", "1.0", "2.0")))
+    assert installed(toy) == "1.0"
+
+
+def test_the_backup_is_named_after_the_version_that_it_has(toy, environment, monkeypatch):
+    asyncio.run(toy.install(context("install", "2.0", before="0.9")))
+    monkeypatch.delenv("PIP_FIND_LINKS")
+    asyncio.run(toy.install(context("install", "1.0", "2.0")))
+    assert installed(toy) == "1.0"
+
+
+def test_a_backup_with_another_version_than_its_label_is_not_trusted(toy, environment):
+    """Earlier releases left such a backup after a repeated install."""
+    asyncio.run(toy.install(context("install")))
+    copy = EnvironmentCopy(environment)
+    copy.take("toy==1.0")
+    copy.installed(toy._packages())
+    asyncio.run(toy.install(context("install", "1.0", "2.0")))
+    assert installed(toy) == "1.0"
 
 
 def test_the_previous_release_is_prepared_without_an_index(toy, monkeypatch):

@@ -113,13 +113,22 @@ class Pip:
                 _write(self._marker, context.version)
                 await asyncio.to_thread(self._copy.restore)
                 self._marker.unlink()
-                return f"{wanted} in {self._venv}, as it was before"
-            repairs = self._marker.exists()  # an earlier release has left half of a version
+                if self._has(context.version):  # earlier releases could mislabel their backup
+                    return f"{wanted} in {self._venv}, as it was before"
+            repairs = self._marker.exists()  # an earlier release has left a partial install
+            if not repairs and self._has(context.version):
+                # A repeated step must not replace the backup, which a rollback still needs. pip has
+                # nothing to replace either, and at most adds a missing dependency.
+                await self._run(context.version, afterwards="that version is still installed")
+                return f"{wanted} in {self._venv}"
+            # The node still names its earlier release after an install that it could not verify.
+            is_as_named = repairs or self._has(context.before)
+            before = context.before if is_as_named else self._version() or context.before
             # A failed installation is undone from this copy, which needs no package index.
             # mutant: pip copy
-            await asyncio.to_thread(self._copy.take, f"{self._package}=={context.before}")
+            await asyncio.to_thread(self._copy.take, f"{self._package}=={before}")
             # If the agent dies while pip runs, the marker shows that the installation is partial.
-            _write(self._marker, context.before)  # mutant: pip marker
+            _write(self._marker, before)  # mutant: pip marker
         try:
             async with self._pip:
                 await self._run(context.version, *(["--force-reinstall"] if repairs else []))
@@ -149,14 +158,16 @@ class Pip:
                 await asyncio.to_thread(self._copy.restore)
                 self._marker.unlink()
 
-    async def _run(self, version: str, *options: str) -> None:
+    async def _run(
+        self, version: str, *options: str, afterwards: str = "the previous version is restored"
+    ) -> None:
         wanted, wheels = f"{self._package}=={version}", self._wheels / version
         prepared = ("--no-index", "--find-links", str(wheels)) if wheels.is_dir() else ()
         ran = await self._call("install", *prepared, *options, wanted)
         if ran.status != 0:
             raise ProgramError(
                 f"pip install {wanted} failed with status {ran.status} in {self._venv}",
-                hint=f"{_cause(ran)}; the previous version is restored",
+                hint=f"{_cause(ran)}; {afterwards}",
             )
 
     async def _call(self, *arguments: str) -> Ran:
