@@ -8,6 +8,7 @@ import pytest
 from hypothesis import settings
 
 from peerupgrade.adapters.embedded.binary import available_servers
+from peerupgrade.agent.commands import launch
 from peerupgrade.agent.program.signals import release_signals
 from peerupgrade.base.wording import secrecy
 from peerupgrade.cli.terminal.remedies import keep_options
@@ -94,6 +95,12 @@ def forgotten_options():
     """Remedies in the next test do not get the options of a command that ran in this process."""
     yield
     keep_options({})
+
+
+@pytest.fixture(autouse=True)
+def forgotten_node(monkeypatch):
+    """Later processes do not get the name and cluster of an agent that ran in this process."""
+    monkeypatch.setattr(launch, "_NODE", {})
 
 
 @pytest.fixture(autouse=True)

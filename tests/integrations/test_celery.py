@@ -218,7 +218,8 @@ async def test_a_refused_release_ends(shop, words):
     await shop.member("2")
     await send(shop.app(), "look", "waiting")
     child = await shop.celery(words, installed="1")
-    assert await child.process.wait() == 1
+    await until(lambda: not child.is_running)
+    assert child.status == 1
     assert "cannot join its cluster" in child.text()
     assert shop.lines("waiting") == []
 
