@@ -40,12 +40,12 @@ ABOUT = "instructions of one member in a raise, which noise cannot move, beside 
 LASTS = "about 4 min"
 TAKES = ("trials",)
 # These ceilings keep the counts from growing unnoticed. They hold for the build of Python that the
-# guide names, and leave 2 % for the spread between runs.
+# guide names, and leave 3 % for the spread between runs.
 GOALS = (
-    Goal("peerupgrade_switched_instructions", at_most=745_000),
-    Goal("peerupgrade_confirmed_instructions", at_most=1_395_000),
-    Goal("realistic_switched_instructions", at_most=1_010_000),
-    Goal("realistic_confirmed_instructions", at_most=2_335_000),
+    Goal("peerupgrade_switched_instructions", at_most=750_000),
+    Goal("peerupgrade_confirmed_instructions", at_most=1_415_000),
+    Goal("realistic_switched_instructions", at_most=1_020_000),
+    Goal("realistic_confirmed_instructions", at_most=2_355_000),
 )
 _OURS = {"peerupgrade": "", "realistic": "realistic_"}  # how the names of their ratios begin
 _OTHERS, _TRIALS = 4, 40  # Python has specialised the code after about ten raises

@@ -144,7 +144,11 @@ MEASURED = {
         r"raise_\d+_of_limit_two_phase",
         r"raise_\d+_of_redis_program",
     ],
-    "convergence_over_network": ["raise_20ms_3_of_redis_program", "start_20ms_round_trips"],
+    "convergence_over_network": [
+        "raise_20ms_3_of_redis_program",
+        "raise_replicated_20ms_3_median_ms",
+        "start_20ms_round_trips",
+    ],
     "convergence_without_store": ["gossip_3_median_ms"],
     "failover": [
         "epoch_idle_sigkill_median_ms",
