@@ -83,7 +83,9 @@ async def test_an_installed_version_is_noticed_while_the_agent_is_replaced(agent
     await eventually(operates, 120)
 
 
-@pytest.mark.parametrize("wait_s", [0.0, 0.3], ids=["disconnecting", "loading"])
+@pytest.mark.parametrize(
+    "wait_s", [0.0, pytest.param(0.3, marks=pytest.mark.trial)], ids=["disconnecting", "loading"]
+)
 async def test_an_agent_that_is_stopped_while_it_is_replaced_leaves_the_cluster(agents, wait_s):
     await agents.form("a", "b")
     log = agents.directory / "a.log"
