@@ -299,11 +299,13 @@ class Agent:
                 self._program.start(self._node, url)
                 stack.push_async_callback(self._program.stop)
             self._handle_early_signals()
-            if self._first_signal is not None:  # only an admitted node can leave the cluster
-                await finishes_within(self._node.wait_admitted(), self.settings.stop_timeout_s)
+            # Only an admitted node can leave the cluster, and a replaced agent has left a member.
+            must_be_admitted = self._first_signal is not None or self._handover != Handover()
             gc.freeze()  # long-lived objects: scanning them would take as long as a raise
             try:
                 await self._until_end()
+                if must_be_admitted and self._first_signal is not None:
+                    await finishes_within(self._node.wait_admitted(), self.settings.stop_timeout_s)
             finally:
                 await slot_drain.stop()
             if self._is_replaced and self._first_signal is None:

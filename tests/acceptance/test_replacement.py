@@ -83,9 +83,7 @@ async def test_an_installed_version_is_noticed_while_the_agent_is_replaced(agent
     await eventually(operates, 120)
 
 
-@pytest.mark.parametrize(
-    "wait_s", [0.0, pytest.param(0.3, marks=pytest.mark.trial)], ids=["disconnecting", "loading"]
-)
+@pytest.mark.parametrize("wait_s", [0.0, 0.3], ids=["disconnecting", "loading"])
 async def test_an_agent_that_is_stopped_while_it_is_replaced_leaves_the_cluster(agents, wait_s):
     await agents.form("a", "b")
     log = agents.directory / "a.log"
@@ -93,6 +91,34 @@ async def test_an_agent_that_is_stopped_while_it_is_replaced_leaves_the_cluster(
     await until(lambda: "the installed release of peerupgrade continues" in log.read_text())
     await asyncio.sleep(wait_s)
     agents.signal("a", signal.SIGTERM)
+    assert agents.running["a"].wait(timeout=120) == ExitCode.OK
+
+    async def left():
+        return not (await agents.members("b"))["a"]["registered"]
+
+    await eventually(left)
+
+
+async def test_a_replaced_agent_that_is_stopped_before_its_admission_leaves_the_cluster(
+    agents, store
+):
+    log, is_paused = agents.directory / "a.log", agents.directory / "paused"
+    waits = f"while grep -q 'is replaced' {log} && test ! -e {is_paused}; do sleep 0.05; done"
+    agents.run("a", "--installed-command", f'sh -c "{waits}; echo 1.0"', bootstrap_expect="2")
+    agents.start("b", bootstrap_expect="2")
+    await agents.formed("a", "b")
+    agents.signal("a", signal.SIGUSR2)
+    await until(lambda: "is replaced" in log.read_text())
+    async with Redis.from_url(store.url) as client:
+        await client.client_pause(60_000, all=False)  # scripts wait, and so does the admission
+        try:
+            is_paused.touch()
+            await until(lambda: log.read_text().count("The HTTP interface listens") == 2, 60)
+            await asyncio.sleep(0.1)  # so that the signal does not arrive during the start
+            agents.signal("a", signal.SIGTERM)
+            await asyncio.sleep(0.3)  # an agent that does not wait for the store ends meanwhile
+        finally:
+            await client.client_unpause()
     assert agents.running["a"].wait(timeout=120) == ExitCode.OK
 
     async def left():
