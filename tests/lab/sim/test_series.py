@@ -54,6 +54,7 @@ def check(seed):
         (880848, "the same, because a new host had the release that breaks the old one"),
         (920066, "the same, because a release that was given up earlier still served"),
         (920171, "no node had the good release, so the operator must skip the first victim"),
+        (656, "the same, with two victims, of which only the second pauses the rollback"),
         (96101827, "the same, in a rollback that had begun by itself"),
         (5, "a release whose requests failed went beyond the budget"),
         (214, "failing requests held back the bake time, and the rollout never stopped"),

@@ -14,6 +14,7 @@ from random import Random
 
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
+from peerupgrade.core.model.ways import If
 from peerupgrade.core.rollout.commands import (
     AbortRollout,
     ResumeRollout,
@@ -21,6 +22,7 @@ from peerupgrade.core.rollout.commands import (
     StartRollout,
 )
 from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.releases.fleet import Fleet
@@ -295,7 +297,8 @@ class Series(Fleet):
         """Follow the guide if a rollback pauses because the rejected release breaks restored nodes.
 
         That pause is right only if no node has kept the good release. Nothing then tells this case
-        from a broken good release, and going on would stop the only nodes that serve.
+        from a broken good release, and going on would stop the only nodes that serve. A victim
+        whose turn had ended before the pause holds the rollback up, too, and `why` must name it.
         """
         good = self._ledger.last_good(self.world)
         if flaw is not Flaw.BREAKS_OLD or any(
@@ -305,11 +308,19 @@ class Series(Fleet):
         for _ in self._machines:
             self._run_until(self._has_ended_or_paused)
             rollout = self._record.rollout
-            if rollout is None or rollout.pause is None:
+            if rollout is None or (rollout.pause is None and not rollout.skipped):
                 return
-            self.world.command(SkipNode(rollout.pause.by, OPERATOR))
+            victims = [rollout.pause.by] if rollout.pause else self._named_victims()
+            for name in victims:
+                self.world.command(SkipNode(name, OPERATOR))
             self._wait(3.0)
             self.world.command(ResumeRollout(OPERATOR))
+
+    def _named_victims(self) -> list[str]:
+        """Return the nodes that `why` advises skipping if the rejected release breaks them."""
+        operator = Operator(self.world)
+        ways = (way for advice in operator.advice(operator.why()) for way in advice.ways)
+        return sorted({name for way in ways if way.condition == If.VICTIM for name in way.nodes})
 
     def _check_rollback(self) -> None:
         """Check that all nodes serve with the last good release, unless they were skipped (S53)."""
