@@ -160,6 +160,14 @@ def test_a_host_that_has_given_way_with_a_failed_prepare_step_gets_another_turn(
     Hearsay(child(40270072, "hearsay"), Coverage()).play()
 
 
+def test_a_host_that_fails_to_verify_and_to_prepare_may_install_what_is_on_its_disk():
+    story = Hearsay(child(752, "hearsay"), Coverage())
+    story.play()
+    operator = Operator(story.world)
+    assert story.world.snapshot().record.rollout_end.unprepared == ("n1",)
+    assert operator.headline(operator.why()).startswith("Action needed: n1")
+
+
 def test_a_skipped_host_keeps_its_release_and_is_not_named():
     story = Story()
     story.fail_to_prepare()

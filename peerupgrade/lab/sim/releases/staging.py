@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 from peerupgrade.core.messages import effects
-from peerupgrade.core.model.rollout import TurnProgress
+from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.evidence_check import check_claims, check_rollback
 from peerupgrade.lab.sim.machines.machine import Machine
@@ -51,7 +51,8 @@ class StagingHosts(Hosts):
     Attributes:
         staged: The release in each machine's staging folder.
         excused: The machines that were allowed to go back without their prepare step, because
-            their program was down or had never been replaced, or an operator said so (R76).
+            their program was down or had never been replaced, or an operator said so. So is one
+            whose prepare step has failed when it could not serve anyway (R76).
     """
 
     programs: StagedPrograms = field(init=False)
@@ -60,6 +61,7 @@ class StagingHosts(Hosts):
     _failed_s: dict[str, float] = field(default_factory=dict)
     _going_back: set[str] = field(default_factory=set)
     _replaced: set[str] = field(default_factory=set)
+    _failed_verify: set[str] = field(default_factory=set)
 
     def serving_code(self, machine: Machine) -> int | None:
         """Return the release whose code really runs on a machine; None if none does."""
@@ -103,6 +105,17 @@ class StagingHosts(Hosts):
 
     def _fetched(self, machine: Machine, release: int) -> None:
         self.staged[machine.name] = release
+
+    def _end_download(self, machine: Machine, order: effects.TurnStepOrder, *, fails: bool) -> None:
+        if fails and machine.name in self._failed_verify:
+            self.excused.add(machine.name)
+        Hosts._end_download(self, machine, order, fails=fails)  # noqa: SLF001 - as below
+
+    def _run(self, machine: Machine, progress: TurnProgress) -> bool:
+        has_succeeded = Hosts._run(self, machine, progress)  # noqa: SLF001 - as below
+        if progress.step is TurnStep.VERIFY and not has_succeeded:
+            self._failed_verify.add(machine.name)
+        return has_succeeded
 
     def _reports_disk(self, machine: Machine) -> bool:
         return True
