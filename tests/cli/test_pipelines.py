@@ -211,6 +211,16 @@ def test_a_wait_for_a_change_reports_each_outage_once(node, run, monkeypatch):
     assert (code, err.count("no answer; trying again")) == (ExitCode.OK, 2)
 
 
+def test_a_log_of_both_streams_has_the_verdict_after_the_screen(node):
+    has(node, last=replace(DONE, aborted=True))
+    command = (sys.executable, "-m", "peerupgrade", "upgrade", "status", "--wait")
+    done = subprocess.run(
+        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
+    )
+    assert done.returncode == ExitCode.NOT_SETTLED
+    assert done.stdout.splitlines()[-1].startswith("peerupgrade: ")
+
+
 # --- a closed pipe --------------------------------------------------------------------------------
 
 

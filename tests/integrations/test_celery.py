@@ -20,7 +20,7 @@ from kombu.exceptions import EncodeError
 
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.integrations.backlog import Backlog
+from peerupgrade.integrations.backlog import KEY, VERSION, Backlog
 from peerupgrade.integrations.celery import add_node, tasks
 from peerupgrade.testing.child import Child
 from tests.support.proxy import Proxy
@@ -338,6 +338,13 @@ async def test_tasks_are_sent_and_done_without_the_store(shop, outage, caplog):
     watcher.collection("jobs").format("0")
     if outage == "refuse":  # a stalled request may still arrive, although it has timed out
         await until_recorded(watcher, [])
+
+
+async def test_headers_that_were_copied_from_another_task_are_not_sent(shop):
+    add_node(shop.app(), shop.node("2"))  # a node that has not started has no version to send
+    headers = {"id": "new", "theirs": "kept", VERSION: "1", KEY: "of another task"}
+    signals.before_task_publish.send("look", headers=headers)
+    assert headers == {"id": "new", "theirs": "kept"}
 
 
 @trial
