@@ -211,7 +211,8 @@ def test_a_wait_for_a_change_reports_each_outage_once(node, run, monkeypatch):
     assert (code, err.count("no answer; trying again")) == (ExitCode.OK, 2)
 
 
-def test_a_log_of_both_streams_has_the_verdict_after_the_screen(node):
+def test_a_log_of_both_streams_has_the_verdict_after_the_screen(node, monkeypatch):
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
     has(node, last=replace(DONE, aborted=True))
     command = (sys.executable, "-m", "peerupgrade", "upgrade", "status", "--wait")
     done = subprocess.run(
