@@ -4,6 +4,7 @@ import json
 import signal
 import subprocess
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -254,3 +255,25 @@ async def test_a_restart_during_the_rest_does_not_lose_the_load(tmp_path, monkey
     async with EmbeddedServer(tmp_path / "store", tcp=True) as server:
         restarts = [server.start]
         assert await scenario_run._at_rest(StorePlace(server.url, tmp_path, None)) is not None
+
+
+@pytest.mark.asyncio
+async def test_nodes_that_rejoin_after_an_outage_do_not_count_as_load_at_rest(monkeypatch):
+    """The store fails in the first measurement, and the nodes rejoin in the interval after it."""
+    commands_by_interval = [10, 1000, 10]
+    now = SimpleNamespace(at_s=0, commands=0, bytes=0, cpu_s=0, connections=1)
+    outages = [1]
+
+    async def sleep(_seconds):
+        now.commands += commands_by_interval[now.at_s]
+        now.at_s += 1
+
+    async def read():
+        if now.at_s in outages:
+            outages.clear()
+            return None
+        return SimpleNamespace(**vars(now))
+
+    monkeypatch.setattr(scenario_run, "asyncio", SimpleNamespace(sleep=sleep))
+    load = await scenario_run._at_rest(SimpleNamespace(meter=lambda: nullcontext(read)))
+    assert load.commands_per_s == 10
