@@ -219,7 +219,9 @@ def test_a_log_of_both_streams_has_the_verdict_after_the_screen(node, monkeypatc
         command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
     )
     assert done.returncode == ExitCode.NOT_SETTLED
-    assert done.stdout.splitlines()[-1].startswith("peerupgrade: ")
+    lines = done.stdout.splitlines()
+    assert any(line.startswith("last ") for line in lines)
+    assert lines[-1].startswith("peerupgrade: ")
 
 
 # --- a closed pipe --------------------------------------------------------------------------------
