@@ -15,8 +15,6 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from peerupgrade.adapters.compat.names import EXPORTS, export
-
 if TYPE_CHECKING:
     from peerupgrade.api.client import Client
     from peerupgrade.core.explain.node_status import NodeStatus
@@ -38,6 +36,7 @@ if TYPE_CHECKING:
         StaleVersionError,
         SuspendedError,
         TimeLimitError,
+        UnansweredGateError,
         UnavailableError,
         UnknownMemberError,
         VersionError,
@@ -50,7 +49,7 @@ if TYPE_CHECKING:
     from peerupgrade.runtime.program.turn_callbacks import BuiltInSteps, TurnContext
     from peerupgrade.settings import Settings
 
-__version__ = "0.6.0"
+__version__ = "0.7.0.dev0"
 
 __all__ = [
     "BuiltInSteps",
@@ -81,13 +80,13 @@ __all__ = [
     "SuspendedError",
     "TimeLimitError",
     "TurnContext",
+    "UnansweredGateError",
     "UnavailableError",
     "UnknownMemberError",
     "VersionError",
     "WriteBatch",
     "__version__",
 ]
-__all__ += list(EXPORTS)
 
 _HOMES = {
     "BuiltInSteps": "peerupgrade.runtime.program.turn_callbacks",
@@ -115,6 +114,4 @@ def __getattr__(name: str) -> Any:
         return import_module("peerupgrade.testing")
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    if name in EXPORTS:
-        return export(name, __getattr__(EXPORTS[name]))
     return getattr(import_module(_HOMES.get(name, "peerupgrade.errors")), name)

@@ -1,8 +1,7 @@
 """Lets a release store all that it can: `python -P -m tests.releases.fill STORE DIRECTORY`.
 
-It runs with the packages of any kept release, so it uses only what all of them offer. Two clusters
-are left behind: in "data", the conversion of shared data waits; in "rollout", a rollout is paused
-after its first node.
+Two clusters are left behind: in "data", the conversion of shared data waits; in "rollout", a
+rollout is paused after its first node. `samples.py` adds the states that need their own cluster.
 """
 
 import asyncio

@@ -1,6 +1,8 @@
 """Keeps a commit as a release, for the tests of later ones: `scripts/release [COMMIT]`.
 
 It keeps the wheel, its public surface, one of everything that it writes, and what it has stored.
+Only the last release must work beside a later one, so the release before loses its wheel and its
+surface. Stored data must open for ever, so all samples stay.
 """
 
 import asyncio
@@ -12,11 +14,15 @@ import sys
 import tempfile
 from pathlib import Path
 
+from tests.releases.samples import KINDS, make_samples
 from tests.releases.stored import ROOT, stored_by
-from tests.support.releases import DIRECTORY, unpack
+from tests.support.postgres import IS_INSTALLED
+from tests.support.releases import DIRECTORY, RELEASES, unpack
 
 
 def main(commit="HEAD"):
+    if not IS_INSTALLED:
+        return "the samples of databases need PostgreSQL: apt install postgresql"
     with tempfile.TemporaryDirectory() as home:
         source, packages = Path(home) / "source", Path(home) / "packages"
         source.mkdir()
@@ -40,12 +46,21 @@ def main(commit="HEAD"):
             ).stdout
         stored = asyncio.run(stored_by(packages))
         files["stored.json"] = json.dumps(stored, indent=1).encode()
+        files |= {f"{kind}.json.gz": make_samples(packages, kind) for kind in KINDS}
     kept.mkdir()
     for name, data in files.items():
         (kept / name).write_bytes(data)
     (kept / "SHA256SUMS").write_text(checksums(kept))
+    retire(RELEASES[-1])
     print(f"kept in {kept}")
     return 0
+
+
+def retire(directory):
+    """Delete the files of a kept release that only the last one needs."""
+    for path in (*directory.glob("*.whl"), directory / "surface.json"):
+        path.unlink()
+    (directory / "SHA256SUMS").write_text(checksums(directory))
 
 
 def checksums(directory):

@@ -65,6 +65,11 @@ def restore(dumped, url, directory):
     with _client(url) as store:
         for key, (kind, value) in dumped["keys"].items():
             _WRITE[kind](store, key, value)
+    restore_files(dumped, directory)
+
+
+def restore_files(dumped, directory):
+    """Put only the files back."""
     for name, data in dumped["files"].items():
         path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)

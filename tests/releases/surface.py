@@ -1,4 +1,4 @@
-"""The public surface of a release: nothing of it is removed, and changes are announced.
+"""The public surface of a release: the changelog announces every change and every removal.
 
 A surface is a tree of mappings. Its leaves say what a name means. Additions are always allowed,
 except for something that callers must now give. `python -m tests.releases.surface` prints that of
@@ -14,11 +14,11 @@ from importlib import import_module
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.agent.config.configuration import DECLARED, variable_name
 from peerupgrade.api.metrics import MetricName
-from peerupgrade.api.old_names import METRIC_LABELS, encode
 from peerupgrade.api.openapi import _subclasses, document
 from peerupgrade.api.structs.base import Response
 from peerupgrade.base.reading.declarations import expected
 from peerupgrade.base.reading.sources import _OTHER_VARIABLES
+from peerupgrade.base.wording.foreign_text import to_json
 from peerupgrade.cli import _app
 from peerupgrade.cli.commands import GROUPS
 from peerupgrade.core.messages.packets import Condition
@@ -62,10 +62,7 @@ def surface():
             for name, schema in document()["components"]["schemas"].items()
         },
         "answers": {kind.__name__: _answer(kind) for kind in _subclasses(Response)},
-        "metrics": {
-            str(one): dict.fromkeys((*one.labels, *METRIC_LABELS.get(one, ())), "label")
-            for one in MetricName
-        },
+        "metrics": {str(one): dict.fromkeys(one.labels, "label") for one in MetricName},
         "variables": dict.fromkeys(_OTHER_VARIABLES, ""),
         "exit codes": {code.name: code.value for code in ExitCode},
         "words": {released_name(kind): _words(kind) for kind in (*_WORDS, *_SHOWN)}
@@ -85,7 +82,7 @@ def _setting(declared):
 
 def _answer(kind):
     """Return the fields of a part of a response; the type is in "types"."""
-    return dict.fromkeys(json.loads(encode(kind())), "")
+    return dict.fromkeys(json.loads(to_json(kind())), "")
 
 
 def _options(words):
@@ -196,21 +193,18 @@ def breaks(before, now, path=()):
 
 
 def unannounced(before, now, changelog, since):
-    """List what was removed, and the changes that the changelog does not announce.
+    """List the changes and removals that the changelog does not announce.
 
-    A section "Changed" of a release after `since` must name what has changed, as code. The
-    development builds share one such section, in which each row begins with its build.
+    A section "Check before you upgrade" of a release after `since` must name each of them, as code.
     """
-    later, _ = re.split(
-        rf"\n(?:##|\|) {re.escape(since)} (?:- |\| \w[\w ]* \| )", changelog, maxsplit=1
-    )
+    later, _ = changelog.split(f"\n## {since} - ")
     parts = re.split(r"^###? ", later, flags=re.MULTILINE)
-    changed = "".join(part for part in parts if part.startswith("Changed\n"))
+    changed = "".join(part for part in parts if part.startswith("Check before you upgrade\n"))
     announced = set(re.findall(r"`([^`]+)`", changed))
     return [
         f"{' > '.join(path)} is {how}"
         for path, how in breaks(before, now)
-        if how == "removed" or not announced & set(path)
+        if not announced & set(path[-1:] if how == "removed" else path)
     ]
 
 

@@ -1,4 +1,7 @@
-"""This release and each kept one read what the other writes: in store, packets and files."""
+"""This release reads what each kept one has written, and the last one reads what this one writes.
+
+That covers the store, packets and files.
+"""
 
 import json
 import os
@@ -10,7 +13,7 @@ import pytest
 
 from tests.releases.written import written
 from tests.support.formats import READERS, read_all
-from tests.support.releases import RELEASES, unpack
+from tests.support.releases import RELEASES, last_wheel, unpack
 
 WITH_FORMATS = [path for path in RELEASES if (path / "formats.json").exists()]
 
@@ -43,10 +46,8 @@ def test_this_release_reads_what_an_older_one_wrote(release):
     assert missing({name: one["read"] for name, one in kept.items()}, now) == []
 
 
-@pytest.mark.parametrize("release", WITH_FORMATS, ids=lambda path: path.name)
-def test_an_older_release_reads_what_this_one_writes(release, tmp_path):
-    (wheel,) = release.glob("*.whl")
-    path = os.pathsep.join((str(unpack(wheel, tmp_path)), str(Path.cwd())))
+def test_an_older_release_reads_what_this_one_writes(tmp_path):
+    path = os.pathsep.join((str(unpack(last_wheel(), tmp_path)), str(Path.cwd())))
     now = written()
     read = subprocess.run(
         [sys.executable, "-P", "-m", "tests.support.formats"],

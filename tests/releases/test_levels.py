@@ -1,17 +1,16 @@
-"""Each option, setting and stored field declares the protocol level that the kept releases show.
+"""Each option, setting and stored field that the last release does not know declares its level.
 
-A release ignores what it does not know, and it may be master at every level up to its highest one.
-So anything that it does not know must be declared with a higher level, or as harmless to ignore.
+That release ignores what it does not know, and it may be master at every level up to its highest
+one. So such a thing must be declared with a higher level, or as harmless to ignore.
 """
 
 import json
 import re
 import zipfile
 from collections.abc import Mapping
-from dataclasses import is_dataclass, replace
+from dataclasses import is_dataclass
 from typing import Annotated, get_args, get_origin, get_type_hints
 
-import pytest
 from msgspec import Struct
 
 from peerupgrade.agent.config.configuration import DECLARED
@@ -21,9 +20,8 @@ from peerupgrade.core.model import levels
 from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Member, Slot, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy
-from tests.releases.test_formats import WITH_FORMATS
-from tests.releases.written import filled
+from peerupgrade.core.model.rollout_options import Strategy
+from tests.support.releases import RELEASES
 
 STORED = {
     "record in the store": ClusterRecord,
@@ -33,7 +31,6 @@ STORED = {
     "step in the store": HookState,
     "persisted state": PersistedState,
 }
-for_each_release = pytest.mark.parametrize("release", WITH_FORMATS, ids=lambda path: path.name)
 
 
 def highest_level(release):
@@ -86,8 +83,8 @@ def wrong_fields(hint, example, highest):
             yield from wrong_fields(inner, example.get(name), highest)
 
 
-@for_each_release
-def test_stored_fields_and_options_of_rollouts(release):
+def test_stored_fields_and_options_of_rollouts():
+    release = RELEASES[-1]
     formats, highest = json.loads((release / "formats.json").read_text()), highest_level(release)
     wrong = {
         problem
@@ -97,19 +94,12 @@ def test_stored_fields_and_options_of_rollouts(release):
     assert not wrong, "\n".join(sorted(wrong))
 
 
-@for_each_release
-def test_settings(release):
+def test_settings():
+    release = RELEASES[-1]
     known = json.loads((release / "surface.json").read_text())["settings"]
     declared = {name: setting.level for name, setting in DECLARED.items()}
     wrong = list(wrong_levels("settings", declared, known, highest_level(release)))
     assert not wrong, "\n".join(wrong)
-
-
-@pytest.mark.parametrize(("name", "level"), declared_levels(Strategy).items())
-def test_a_rollout_needs_the_level_of_each_option_that_is_set(name, level):
-    strategy = replace(ONE_BY_ONE, **{name: getattr(filled(Strategy), name)})
-    is_new = level > levels.LOWEST_LEVEL
-    assert strategy.needs_level() == ((level, name) if is_new else (levels.LOWEST_LEVEL, ""))
 
 
 class Inner(Struct):

@@ -1,11 +1,10 @@
-"""Several holds keep the acting version, whether the master is of release 0.5.0 or of today."""
+"""Several holds keep the acting version, whether the master has the last release or this one."""
 
 import asyncio
 import os
 import sys
 from asyncio.subprocess import PIPE
 from contextlib import AsyncExitStack, asynccontextmanager
-from pathlib import Path
 
 import pytest
 
@@ -13,7 +12,7 @@ import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold
 from peerupgrade.core.model.holders import holds_of
-from tests.support.releases import unpack
+from tests.support.releases import last_wheel, unpack
 from tests.support.waiting import eventually
 
 PROGRAM = """
@@ -34,13 +33,12 @@ asyncio.run(main(sys.argv[1]))
 
 @asynccontextmanager
 async def older_node(url, folder):
-    (wheel,) = (Path(__file__).parent / "0.5.0").glob("*.whl")
-    env = {**os.environ, "PYTHONPATH": str(unpack(wheel, folder / "package"))}
+    env = {**os.environ, "PYTHONPATH": str(unpack(last_wheel(), folder / "package"))}
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", PROGRAM, url, cwd=folder, env=env, stdin=PIPE, stdout=PIPE
     )
     try:
-        assert await process.stdout.readline() == b"0.5.0\n"
+        assert (await process.stdout.readline()).decode().strip() == last_wheel().parent.name
         yield process
     finally:
         process.kill()

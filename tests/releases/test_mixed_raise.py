@@ -1,17 +1,16 @@
-"""A node of 0.2.0, which knows no raise that is sent ahead, raises together with one of today."""
+"""A node of the last release raises together with one of today."""
 
 import asyncio
 import os
 import sys
 from asyncio.subprocess import PIPE
 from contextlib import AsyncExitStack, asynccontextmanager
-from pathlib import Path
 
 import pytest
 
 import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from tests.support.releases import unpack
+from tests.support.releases import last_wheel, unpack
 
 PROGRAM = """
 import asyncio, sys, peerupgrade
@@ -36,14 +35,13 @@ asyncio.run(main(*sys.argv[1:]))
 async def node(name, url, folder):
     env = dict(os.environ)
     if name == "old":
-        (wheel,) = (Path(__file__).parent / "0.2.0").glob("*.whl")
-        env["PYTHONPATH"] = str(unpack(wheel, folder / "package"))
+        env["PYTHONPATH"] = str(unpack(last_wheel(), folder / "package"))
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", PROGRAM, name, url, cwd=folder, env=env, stdin=PIPE, stdout=PIPE
     )
     try:
         release = (await process.stdout.readline()).decode().strip()
-        assert release == ("0.2.0" if name == "old" else peerupgrade.__version__)
+        assert release == (last_wheel().parent.name if name == "old" else peerupgrade.__version__)
         yield process
     finally:
         process.kill()

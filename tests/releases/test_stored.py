@@ -8,8 +8,8 @@ import pytest
 from redis import Redis
 
 import peerupgrade
-from peerupgrade.adapters.compat import first_format
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.adapters.migrations import first_format
 from peerupgrade.core.admission import violated_level_rule
 from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
 from tests.releases import fill

@@ -1,8 +1,6 @@
-"""Nothing public is removed, or changed without an announcement."""
+"""Nothing public is removed or changed without an announcement."""
 
 import json
-
-import pytest
 
 from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
 from peerupgrade.guide import page
@@ -12,17 +10,16 @@ from tests.support.releases import RELEASES
 BEFORE = {"settings": {"soak": {"value": "text"}, "zone": {}}, "options": {"--old": "optional"}}
 CHANGELOG = """# Changelog
 ## Unreleased
-### Changed
-- `--old` must be given.
-## 0.1.0 - 2026-01-01
-### Changed
+### Check before you upgrade
+- `--old` must be given, `gone` is removed.
+## 1.0.0 - 2026-01-01
+### Check before you upgrade
 - `zone` is a number.
 """
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of old names
-@pytest.mark.parametrize("kept", RELEASES[1:], ids=lambda path: path.name)
-def test_nothing_breaks_programs_for_an_older_release(kept):
+def test_nothing_breaks_programs_for_the_last_release_unannounced():
+    kept = RELEASES[-1]
     before = json.loads((kept / "surface.json").read_text())
     now = json.loads(json.dumps(surface()))
     assert unannounced(before, now, page("changelog"), kept.name) == []
@@ -42,10 +39,10 @@ def test_what_callers_must_give_now_is_a_break():
     assert list(breaks(now, BEFORE | {"options": now["options"] | {"--new": "optional"}})) == []
 
 
-def test_changes_must_be_announced_and_removals_are_forbidden():
+def test_changes_and_removals_must_be_announced():
     now = {"settings": {"zone": {"value": "number"}}, "options": {"--old": "required"}}
-    before = BEFORE | {"settings": BEFORE["settings"] | {"zone": {"value": "text"}}}
-    assert unannounced(before, now, CHANGELOG, "0.1.0") == [
+    before = BEFORE | {"settings": BEFORE["settings"] | {"zone": {"value": "text"}, "gone": {}}}
+    assert unannounced(before, now, CHANGELOG, "1.0.0") == [
         "settings > soak is removed",
         "settings > zone > value is changed",
     ]

@@ -9,8 +9,6 @@ from itertools import count
 from types import UnionType
 from typing import Union, get_args, get_origin, get_type_hints
 
-from msgspec.structs import replace
-
 from peerupgrade.adapters import wire
 from peerupgrade.adapters.wire.fields import _to_fields
 from peerupgrade.adapters.wire.frames import Frames
@@ -57,9 +55,7 @@ def filled(kind):
             return tuple(fill(one) for one in arguments if one is not ...)
         if origin is Mapping:
             return {fill(arguments[0]): fill(arguments[1])}
-        made = hint(**{name: fill(one) for name, one in get_type_hints(hint).items()})
-        # Older releases are no members from level 3 on, and cannot read what gossip sends then.
-        return replace(made, level=2) if hint is ClusterRecord else made
+        return hint(**{name: fill(one) for name, one in get_type_hints(hint).items()})
 
     return fill(kind)
 

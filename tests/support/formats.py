@@ -1,6 +1,6 @@
 """Reads everything that one release of peerupgrade writes and another one reads.
 
-The tests also run this with older releases: `python -P -m tests.support.formats`. It then reads
+The tests also run this with the last release: `python -P -m tests.support.formats`. It then reads
 JSON that maps the names of `READERS` to bytes in base64, and prints the values as `plain` shows
 them. If something imported here moves, keep the old place as well.
 """
@@ -11,17 +11,10 @@ from base64 import b64decode
 
 import msgspec
 
-try:
-    from peerupgrade.adapters import wire
-    from peerupgrade.adapters.wire.frames import Frames
-    from peerupgrade.adapters.wire.keyring import Key, Keyring
-    from peerupgrade.adapters.wire.packets import packet_from_bytes
-except ImportError:  # up to 0.2.0.dev3
-    from peerupgrade.wire.frames import Frames
-    from peerupgrade.wire.keyring import Key, Keyring
-    from peerupgrade.wire.packets import packet_from_bytes
-
-    from peerupgrade import wire
+from peerupgrade.adapters import wire
+from peerupgrade.adapters.wire.frames import Frames
+from peerupgrade.adapters.wire.keyring import Key, Keyring
+from peerupgrade.adapters.wire.packets import packet_from_bytes
 
 KEYS = [Key(bytes(range(number, number + 32))) for number in (1, 2)]
 
@@ -40,7 +33,7 @@ READERS = {
     "member in the store": _fields(wire.member_from_fields),
     "tombstone in the store": _fields(wire.tombstone_from_fields),
     "slot in the store": _fields(wire.slot_from_fields),
-    "step in the store": _fields(getattr(wire, "hook_from_fields", None) or wire.step_from_fields),
+    "step in the store": _fields(wire.hook_from_fields),
     "RecordChanged": wire.broadcast_from_text,
     "MemberChanged": wire.broadcast_from_text,
     "MasterHeartbeat": wire.broadcast_from_text,

@@ -1,7 +1,7 @@
 """Other releases of peerupgrade, which run beside this one.
 
-`tests/releases` has a directory for each release that this one must work with. `scripts/release`
-adds one.
+`tests/releases` has a directory for each release, with samples of what it has stored. Only the
+last release must run beside this one, so only its wheel is kept. `scripts/release` adds a release.
 """
 
 import subprocess
