@@ -19,7 +19,7 @@ _GROUPS: Mapping[str, tuple[str, ...]] = {
         *("hold_and_freeze", "exclude_and_slot", "shared_data"),
     ),
     "look_up": ("guide", "man", "templates"),
-    "test": ("upgrade_test", "gates", "load_test", "sim"),
+    "test": ("upgrade_test", "gates", "load_test"),
 }
 
 
@@ -57,7 +57,6 @@ def _help(declared: Declared) -> Mapping[str, str]:
         "examples": cleandoc(examples),
         "responds": declared.responds,
         "prints": declared.prints,
-        "deprecated": declared.deprecated,
         "common": declared.common,
     }
     return {name: text for name, text in fields.items() if text}

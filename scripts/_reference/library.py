@@ -53,7 +53,7 @@ _NOT_CREATED_BY_USERS = {
 _CALLED_BY_FRAMEWORKS = {"NodeMiddleware", "VirtualTimeLoop"}  # their methods are left out
 # Other modules of the package call these; programs do not.
 _INTERNAL = {
-    *("Collection.write", "Collection.announce_types", "Probing.failures_tolerated"),
+    *("Collection.write", "Probing.failures_tolerated"),
     *("Operations.measurements", "Operations.call_roll", "Operations.read_scheme"),
     *("Operations.failing_commands", "Operations.lowest_supported_by"),
     *("Backlog.add_schedule", "Backlog.forget", "Backlog.forget_schedules"),
@@ -101,19 +101,15 @@ def _public(thing: Any, import_line: str) -> Iterator[str]:
 def _members(kind: type) -> Iterator[tuple[str, Any]]:
     """Yield the name and object of each public method and property of the class `kind`.
 
-    Names that are kept only for compatibility, and those inherited from other libraries, are left
-    out.
+    Those inherited from other libraries are left out.
     """
     members = {name: value for base in reversed(kind.__mro__) for name, value in vars(base).items()}
     for name, member in members.items():
         function = member.fget if isinstance(member, property) else member
         is_public = not name.startswith("_") and f"{kind.__name__}.{name}" not in _INTERNAL
-        if is_public and inspect.isfunction(function):
-            module = function.__module__
-            if module.startswith("peerupgrade.") and not module.startswith(
-                "peerupgrade.adapters.compat"
-            ):
-                yield name, member
+        is_own = inspect.isfunction(function) and function.__module__.startswith("peerupgrade.")
+        if is_public and is_own:
+            yield name, member
 
 
 def _settings(kind: Any, import_line: str) -> Iterator[str]:
@@ -148,7 +144,7 @@ def _signature(name: str, thing: Any) -> str:
     if isinstance(thing, property):
         assert thing.fget is not None
         return f"{name}{_annotation(': ', inspect.signature(thing.fget).return_annotation)}"
-    function = inspect.unwrap(thing)  # a wrapper may add the old names of arguments
+    function = inspect.unwrap(thing)
     signature = inspect.signature(function)
     if inspect.isclass(thing):
         start, end = "class", ""

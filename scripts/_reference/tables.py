@@ -27,8 +27,8 @@ from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
-from peerupgrade.lab.sim.checks.coverage import INVARIANTS
 from scripts._reference.library import library
+from tests.sim.checks.coverage import INVARIANTS
 
 _TABLE = re.compile(r"(<!-- table: (\S+) -->\n).*?(<!-- end -->\n)", re.DOTALL)
 _ERROR = re.compile(r"When: (.*?)\s+State after: (.*?)\s+What to do: (.*)", re.DOTALL)

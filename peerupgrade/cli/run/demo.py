@@ -15,7 +15,7 @@ from peerupgrade.errors import ConfigError
 _COUNT = Number(gte=1, lte=50)
 
 
-@command("demo", prints="lab.demo.result:DemoReport")
+@command("demo", prints="demo.result:DemoReport")
 def demo(
     *,
     nodes: Annotated[int, Parameter(validator=_COUNT, help="Number of nodes.")] = 5,
@@ -33,7 +33,7 @@ def demo(
     Examples:
         peerupgrade demo --nodes 7 --kill-master
     """
-    from peerupgrade.lab.demo.scenario import DemoOptions, run_demo
+    from peerupgrade.demo.scenario import DemoOptions, run_demo
 
     if nodes == 1 and (kill_master or manual):
         raise ConfigError("--kill-master and --manual need several nodes", hint="give --nodes 2")

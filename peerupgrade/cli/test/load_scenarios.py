@@ -18,12 +18,12 @@ from peerupgrade.cli.terminal.show import print_message, print_table, print_valu
 from peerupgrade.cli.test.load_progress import INTERRUPTED, run_with_progress
 from peerupgrade.core.model.names import escape_control_characters
 from peerupgrade.errors import ConfigError, ExitCode
-from peerupgrade.lab.loadtest import summary
-from peerupgrade.lab.loadtest.baseline import check_comparable, compare, read_baseline
-from peerupgrade.lab.loadtest.page import page
-from peerupgrade.lab.loadtest.results import ScenarioResults
-from peerupgrade.lab.loadtest.scenario_run import Plan, run_scenarios
-from peerupgrade.lab.loadtest.scenarios import SCENARIOS
+from peerupgrade.loadtest import summary
+from peerupgrade.loadtest.baseline import check_comparable, compare, read_baseline
+from peerupgrade.loadtest.page import page
+from peerupgrade.loadtest.results import ScenarioResults
+from peerupgrade.loadtest.scenario_run import Plan, run_scenarios
+from peerupgrade.loadtest.scenarios import SCENARIOS
 
 _NODES_MIN = 3  # the master, the last node, and one for a fault
 

@@ -12,7 +12,8 @@ from typing import Annotated
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from peerupgrade.base.reading.texts import items, read_value, variable
+from peerupgrade.base.reading.lists import items
+from peerupgrade.base.reading.texts import read_value, variable
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import Output, flag, option
 from peerupgrade.cli.terminal.pictures import check_picture, write_picture
@@ -24,7 +25,7 @@ _VERSIONS = Number(gte=1, lte=1000)
 _PROCESSES = Number(gte=1, lte=256)
 
 
-@command("load-test", prints="lab.loadtest.run:LoadTestResult")
+@command("load-test", prints="loadtest.run:LoadTestResult")
 def load_test(  # noqa: PLR0913
     *,
     nodes: Annotated[int, Parameter(validator=_NODES, help="Number of nodes.")] = 100,
@@ -106,7 +107,7 @@ def load_test(  # noqa: PLR0913
         peerupgrade load-test --store redis://10.0.0.5 --picture raise.svg
     """
     processes, as_json = processes or os.cpu_count() or 1, json or output == "json"
-    host_names = [name for word in hosts or () for name in items(word)]
+    host_names = [name for word in hosts or () for name in items("--hosts", word)]
     if (hosts or launcher or python) and not host_names:
         raise ConfigError("no host is named", hint="give them as in --hosts a,b,c")
     if not (scenario or config or hosts or report or baseline or fail_if_slower):
@@ -118,10 +119,11 @@ def load_test(  # noqa: PLR0913
         raise ConfigError("scenarios have no --picture", hint="use --report FILE.html")
 
     from peerupgrade.cli.test import load_scenarios
-    from peerupgrade.lab.loadtest.hosts import THIS_MACHINE, hosts_of
-    from peerupgrade.lab.loadtest.scenario_run import Plan
+    from peerupgrade.loadtest.hosts import THIS_MACHINE, hosts_of
+    from peerupgrade.loadtest.scenario_run import Plan
 
-    names = load_scenarios.scenario_names([name for word in scenario or () for name in items(word)])
+    asked = [name for word in scenario or () for name in items("--scenario", word)]
+    names = load_scenarios.scenario_names(asked)
     machines = hosts_of(host_names, launcher, python) or [THIS_MACHINE]
     settings = load_scenarios.given_settings(config, store)
     medians_ms, p99s_ms = _limits(max_median_ms, names), _limits(max_p99_ms, names)
@@ -163,8 +165,8 @@ def _test_stages(
 ) -> int:
     """Run the test without scenarios. `size` is that of `run_load_test`."""
     from peerupgrade.cli.test.load_progress import run_with_progress
-    from peerupgrade.lab.loadtest import report
-    from peerupgrade.lab.loadtest.run import LoadTestResult, run_load_test
+    from peerupgrade.loadtest import report
+    from peerupgrade.loadtest.run import LoadTestResult, run_load_test
 
     def show(cause: str) -> None:
         if not so_far:

@@ -1,1 +1,0 @@
-"""Puts peerupgrade itself to the test: the simulator, its invariants, demo and load test."""

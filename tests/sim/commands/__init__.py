@@ -1,0 +1,1 @@
+"""The commands behind `scripts/sim` and `scripts/explore`."""
