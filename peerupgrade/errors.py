@@ -3,8 +3,8 @@
 An error has its own class only if callers handle it differently. Each carries one sentence that
 says what is wrong, and in `hint` what to do about it.
 
-Older releases raised `ConfigError` for failed programs, time limits and full disks, too. The
-precise classes for these are its subclasses, so `except ConfigError` and exit codes still hold.
+The classes for failed programs, time limits and full disks are kinds of `ConfigError`, and have its
+exit code.
 """
 
 from __future__ import annotations
@@ -127,19 +127,26 @@ class ServerRefusesError(UnavailableError):
     """
 
 
+class UnansweredGateError(UnavailableError):
+    """When: a node without its store does not know whether a gate is open. State after: unchanged.
+
+    What to do: try again later, or on another node. The middlewares reply with the status 503.
+    """
+
+
 class NotFoundError(PeerUpgradeError):
     """When: nothing has the given name. State after: unchanged. What to do: correct the name."""
 
     exit_code = ExitCode.NOT_FOUND
 
 
-class UnknownMemberError(NotFoundError, KeyError):
+class UnknownMemberError(NotFoundError):
     """When: the cluster has no member of the given name. State after: unchanged.
 
     What to do: correct the name.
     """
 
-    # Older releases raised `KeyError(name)`, so programs catch that, and read `args[0]`.
+    # `args` holds the name and not the message, because a copy or a pickle passes it in again.
     def __init__(self, name: str) -> None:
         super().__init__(name, hint="peerupgrade members lists them")
 

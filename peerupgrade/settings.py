@@ -12,9 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_address
-from math import copysign
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, SupportsIndex, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias
 
 from msgspec import Meta
 
@@ -30,7 +29,6 @@ from peerupgrade.base.reading.declarations import (
 )
 from peerupgrade.base.reading.missing import check_none_missing
 from peerupgrade.base.wording.secrecy import hides_variables
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.errors import ConfigError
 
@@ -41,14 +39,6 @@ GOSSIP_PORT = 7946
 _EPHEMERAL_LEASE_S, _EPHEMERAL_BAKE_S = 30.0, 900.0
 BEFORE_CHANGES = "0"  # the version of a release whose list of changes is empty
 _AUTO = "auto"  # the default of `gossip`, which is replaced by an address
-# The default of `bake_s` must equal 0 for programs that read it. But a copy that is made ephemeral
-# must tell it from an explicit 0, or it would lose its bake time. None fails the first need, and a
-# subclass of float is lost in JSON. The sign of a zero survives every kind of copy.
-_BAKE_NOT_GIVEN = -0.0
-# The default of `on_stop` must equal "leave", but only an explicit "leave" says that the node will
-# not return (R70). YAML refuses a subclass of str, so the default is a plain string that is told
-# from all others by its identity. Copies keep that; JSON and YAML make it an explicit "leave".
-_STOP_NOT_GIVEN: Any = "LEAVE".lower()
 
 NODE = "Node"
 VERSION = "Version"
@@ -90,7 +80,6 @@ class Settings:
             "The node runs in a container that comes and goes. It has a generated name, writes no"
             " file, and serves through outages of the store. Other defaults apply: lease_s 30,"
             " bake_s 900, and neither listen nor gossip.",
-            level=levels.ANY,
         ),
     ] = False
     observer: Annotated[
@@ -99,7 +88,6 @@ class Settings:
             NODE,
             "The node never causes a raise, because its process is no server but, for example, a"
             " release command. It is ephemeral, and asks for no bake time.",
-            level=levels.ANY,
         ),
     ] = False
     standalone: Annotated[
@@ -109,7 +97,6 @@ class Settings:
             "The node has no cluster, as in tests and on a laptop. It uses no store, file or port,"
             " all its gates are open, and its collections are in memory. Never use it in"
             " production. An agent refuses it.",
-            level=levels.ANY,
         ),
     ] = False
     cluster: Annotated[
@@ -142,7 +129,6 @@ class Settings:
             VERSION,
             "Names of the changes that need a gate, oldest first, to use in place of versions. In a"
             " program, the last one is the installed version. Only append to them.",
-            level=levels.ANY,
         ),
     ] = None
     build: Annotated[
@@ -150,7 +136,6 @@ class Settings:
         about(
             VERSION,
             "Text that `members` shows, such as a commit. It never decides anything.",
-            level=levels.ANY,
         ),
     ] = ""
     lowest_supported: Annotated[
@@ -189,7 +174,6 @@ class Settings:
             STORE,
             "Previous store of the cluster, if it moves to this one without its data: the node"
             " brings what it has persisted.",
-            level=levels.ANY,
         ),
     ] = field(default="", repr=False)
     lock_servers: Annotated[
@@ -225,7 +209,6 @@ class Settings:
             STORE,
             "Partitions of the shared data of a new cluster. A Redis Cluster spreads them over its"
             " servers. `data repartition` changes their number.",
-            level=levels.PARTITIONS,
         ),
     ] = 1
     conversion_pace: Annotated[
@@ -249,14 +232,15 @@ class Settings:
         ),
     ] = 0.0
     bake_s: Annotated[
-        Seconds,
+        Seconds | None,
         about(
             MEMBERSHIP,
             "Seconds for which all members must have a newer release, and be healthy, before the"
             " acting version rises. The longest time of any member applies.",
-            level=levels.BAKE_TIME,
+            default=f"{_EPHEMERAL_BAKE_S:.0f} for an ephemeral node, and 0 for an observer or"
+            " any other node",
         ),
-    ] = _BAKE_NOT_GIVEN
+    ] = None
     guard_max_s: Annotated[
         Seconds,
         about(
@@ -274,14 +258,15 @@ class Settings:
         ),
     ] = 30.0
     on_stop: Annotated[
-        Literal["leave", "stay"],
+        Literal["leave", "stay"] | None,
         about(
             MEMBERSHIP,
-            "Whether a stopped node leaves the cluster or stays a member. If this is not given, the"
-            " node leaves, but where nodes are upgraded in place, a raise waits up to five minutes"
-            " for its return. An ephemeral node always leaves, and ignores the variable.",
+            "Whether a stopped node leaves the cluster or stays a member. An ephemeral node always"
+            " leaves, and ignores the variable.",
+            default="the node leaves, but where nodes are upgraded in place, a raise waits up to"
+            " five minutes for its return",
         ),
-    ] = _STOP_NOT_GIVEN
+    ] = None
     stop_timeout_s: Annotated[
         Seconds, about(MEMBERSHIP, "Seconds that a graceful stop may take.")
     ] = 10.0
@@ -347,7 +332,6 @@ class Settings:
             f"Gossip on port {GOSSIP_PORT} of all interfaces, UDP and TCP, unless gossip is given."
             " Take the key from the store, unless keyring is given; anyone who can read the store"
             " can then read and forge gossip.",
-            level=levels.ANY,
         ),
     ] = False
     gossip: Annotated[
@@ -433,7 +417,7 @@ class Settings:
 
     if TYPE_CHECKING:
         # This signature lets editors complete the arguments; `tests/typed` compares it with the
-        # fields. It was released as `**defaults: Any`, and must accept the same programs. Any other
+        # fields. The arguments take anything, as `**defaults: Any` does at run time. Any other
         # type, even in a union with `Any` or in an overload, is an error in a subclass that
         # overrides the method with a narrower one.
         @classmethod
@@ -464,10 +448,10 @@ class Settings:
             conversion_pace: Any = "adaptive",
             bootstrap_expect: Any = 1,
             lease_s: Any = 0.0,
-            bake_s: Any = 0.0,
+            bake_s: Any = None,
             guard_max_s: Any = 1.0,
             start_timeout_s: Any = 30.0,
-            on_stop: Any = "leave",
+            on_stop: Any = None,
             stop_timeout_s: Any = 10.0,
             listen: Any = "127.0.0.1:0",
             token: Any = "",
@@ -525,11 +509,6 @@ class Settings:
         labels = {**self.labels, "build": self.build} if self.build else self.labels
         # msgspec cannot encode a subclass of `str`, and `str()` would return an enum's name.
         return {str.__str__(name): str.__str__(text) for name, text in labels.items()}
-
-    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
-        """Let a pickled copy remember whether `on_stop` was given."""
-        reduced = object.__reduce_ex__(self, protocol)
-        return (_without_on_stop, tuple(reduced[:3])) if is_expected_back(self) else reduced
 
     def _normalise(self) -> None:
         """Give each field the one form that its copies have too."""
@@ -610,7 +589,7 @@ class Settings:
             "ephemeral": True,
             "lease_s": self.lease_s or _EPHEMERAL_LEASE_S,
         }
-        if copysign(1, self.bake_s) < 0 and not self.observer:  # see _BAKE_NOT_GIVEN
+        if self.bake_s is None and not self.observer:
             defaults["bake_s"] = _EPHEMERAL_BAKE_S
         if self.listen == _LOOPBACK and not self.token:
             defaults["listen"] = ""
@@ -683,18 +662,6 @@ def without_inherited_stay(
     is_ephemeral = chosen.get("ephemeral") or chosen.get("observer")
     ignored = ("on_stop", "stay") if is_ephemeral else None
     return {name: value for name, value in variables.items() if (name, value) != ignored}
-
-
-def is_expected_back(settings: Settings) -> bool:
-    """True if `on_stop` was not given, so that a stop may be the first half of a restart."""
-    return settings.on_stop is _STOP_NOT_GIVEN
-
-
-def _without_on_stop(rebuild: Any, arguments: tuple[Any, ...], state: object) -> object:
-    settings = rebuild(*arguments)
-    settings.__setstate__(state)
-    object.__setattr__(settings, "on_stop", _STOP_NOT_GIVEN)
-    return settings
 
 
 def ignored_variables(settings: Settings) -> str:

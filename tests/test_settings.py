@@ -15,7 +15,7 @@ from peerupgrade import ConfigError, Node, Settings
 from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.agent.probes.installed_version import read_installed
 from peerupgrade.base.reading.sources import host_name, variable_name
-from peerupgrade.settings import DECLARED, ignored_variables, is_expected_back
+from peerupgrade.settings import DECLARED, ignored_variables
 from peerupgrade.testing import rolling
 
 GIVEN = {"name": "a", "installed": "1.0"}
@@ -24,7 +24,7 @@ GIVEN = {"name": "a", "installed": "1.0"}
 @pytest.mark.parametrize("name", [one.name for one in fields(Settings)])
 @pytest.mark.parametrize("value", [None, object(), b"1.0"])
 def test_a_value_of_another_type_is_refused_by_name(name, value):
-    if (name, value) == ("changes", None):
+    if value is None and name in ("changes", "bake_s", "on_stop"):
         return  # its default
     with pytest.raises(ConfigError, match=f"^{name} (is|of the type) .+: give "):
         Settings(**GIVEN | {name: value})
@@ -164,7 +164,7 @@ def test_labels_of_any_mapping_can_be_copied(copied):
 
 def test_programs_read_plain_defaults():
     settings = Settings(**GIVEN)
-    assert (settings.changes, settings.bake_s, settings.gossip) == ((), 0, "127.0.0.1:0")
+    assert (settings.changes, settings.bake_s, settings.gossip) == ((), None, "127.0.0.1:0")
 
 
 @each_example
@@ -257,16 +257,20 @@ def test_the_settings_of_a_node_can_be_patched(standalone):
     assert node.settings is settings
 
 
-@pytest.mark.parametrize("how", ["asdict", "replace", "deepcopy", "pickle"])
-@pytest.mark.parametrize("given", [{}, {"on_stop": "leave"}])
-def test_a_copy_knows_whether_on_stop_was_given(how, given):
+@pytest.mark.parametrize("how", COPIES)
+@pytest.mark.parametrize("given", [{}, {"on_stop": "leave", "bake_s": 0}])
+def test_a_copy_knows_whether_on_stop_and_bake_s_were_given(how, given):
     settings = COPIES[how](Settings(**GIVEN, **given))
-    assert (settings.on_stop, type(settings.on_stop)) == ("leave", str)
-    assert is_expected_back(settings) == (not given)
-    assert not is_expected_back(replace(settings, on_stop="leave"))
+    assert (settings.on_stop, settings.bake_s) == (given.get("on_stop"), given.get("bake_s"))
+
+
+@pytest.mark.parametrize("given", [{"bake_s": -1}, {"bake_s": float("nan")}, {"on_stop": "go"}])
+def test_a_setting_that_may_be_none_is_still_checked(given):
+    with pytest.raises(ConfigError, match=next(iter(given))):
+        Settings(**GIVEN, **given)
 
 
 def test_a_variable_can_give_on_stop(monkeypatch):
-    assert is_expected_back(Settings.from_env(**GIVEN))
+    assert Settings.from_env(**GIVEN).on_stop is None
     monkeypatch.setenv("PEERUPGRADE_ON_STOP", "leave")
-    assert not is_expected_back(Settings.from_env(**GIVEN))
+    assert Settings.from_env(**GIVEN).on_stop == "leave"

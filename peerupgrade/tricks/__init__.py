@@ -24,11 +24,8 @@ In this folder:
 - `tricks/alembic_hooks.py` wraps two methods of Alembic's classes, so that `alembic upgrade` leaves
   contractions to the cluster. It can go when Alembic has a hook for its commands.
 
-Below this layer, or at a released path:
+Below this layer:
 
-- `settings.py` tells the default of `bake_s` by its sign, and that of `on_stop` by identity,
-  because programs read their released values. That can go if both may become None.
-- `data.py` enters a released module path into `sys.modules`, for as long as that path must work.
 - `base/boundary.py` looks for a signal handler in a traceback, because a handler may end the
   process and a callback may not. That can go if callbacks may do so, too.
 - `adapters/redis/redis_py.py` takes over the socket and the parser of a connection, to share it

@@ -32,7 +32,7 @@ from peerupgrade.agent.notifying import notification_senders
 from peerupgrade.agent.output import output_log, program_output
 from peerupgrade.agent.probes import health_probes
 from peerupgrade.agent.probes.http_requests import Answer, Chain
-from peerupgrade.base.reading import declarations, texts
+from peerupgrade.base.reading import declarations, lists
 from peerupgrade.base.wording import foreign_text, secrecy
 from peerupgrade.cli.test import load_progress
 from peerupgrade.core.explain.notifications import Notification
@@ -174,10 +174,10 @@ def a_setting_of_the_wrong_type():
     return error_of(declarations.check, "labels", {TEXT: 1}, dict[str, str])
 
 
-@case(texts)
+@case(lists)
 def an_ambiguous_option():
     secrecy.keep_secret(SECRET)  # the end of a value with a comma is taken for a key
-    return list(texts.readings("--label", [f"a=b,{SECRET}=c"]))
+    return error_of(lists.items, "--labels", f"a=b,{SECRET}=c=d,e=f")
 
 
 @case(foreign_text)

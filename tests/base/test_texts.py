@@ -1,6 +1,7 @@
-"""Texts that people write mean the same, however they were saved and wherever they are read."""
+"""Texts that people write mean the same wherever they are read, or an error names the cause."""
 
 import ast
+import shlex
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 import peerupgrade
 from peerupgrade.adapters.keyring_file import KeyringFile
 from peerupgrade.adapters.wire.keyring import Key
+from peerupgrade.agent.commands.missing_programs import find_lack
 from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.probes.health_probes import running_version
@@ -16,7 +18,7 @@ from peerupgrade.api.tokens import read_tokens
 from peerupgrade.base.reading import texts
 from peerupgrade.cli.fleet.clusters import read_fleet
 from peerupgrade.cli.options.strategy import ChosenStrategy
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, PeerUpgradeError
 from peerupgrade.runtime.program.version_reader import VersionReader, read_scheme
 from peerupgrade.settings import Settings
 
@@ -57,18 +59,19 @@ OWN_FILES = {
     "testing/upgradetest/database/locations.py": "the first bytes of a database",
     "api/ui/__init__.py": "the page in the package",
     "adapters/restart_requests.py": "/proc",
-    "agent/upgrading/slot_drain.py": "the version in the package",
     "runtime/program/install_endings.py": "the endings that it has written",
     "testing/upgradetest/source.py": "searches the bytes of a release for a name",
     "testing/upgradetest/differences.py": "searches the code of a release for SQL",
+    "testing/upgradetest/database/written.py": "searches the bytes of a release for URLs",
+    "testing/upgradetest/confinement.py": "searches the scripts of a release for Django's settings",
+    "runtime/program/sources.py": "takes the digest of a module",
     "testing/upgradetest/site.py": "opens stand-ins for databases, which are no files",
 }
 PLACES = (
     "base/reading/texts.py",
     "base/reading/bounded.py",
-    "lab/demo/",
-    "lab/loadtest/",
-    "lab/sim/",
+    "demo/",
+    "loadtest/",
 )  # the others start their own programs
 READERS = {"read_text", "read_bytes", "open", "file_text", "file_bytes", "check_sizes"}
 
@@ -134,11 +137,15 @@ SAVED = {
     "plain": lambda text: text.encode(),
     "with a mark": lambda text: text.encode("utf-8-sig"),
     "by Windows": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
-    "as UTF-16": lambda text: text.encode("utf-16"),
-    "as UTF-16 of another machine": lambda text: b"\xfe\xff" + text.encode("utf-16-be"),
-    "with protected blanks": lambda text: text.replace(" ", "\xa0").encode(),
     "with blank lines": lambda text: f"\n\n{text}\n\n".encode(),
-    "joined": lambda text: b"\xef\xbb\xbf\n" + text.encode("utf-8-sig"),
+}
+NOT_UTF_8 = "line 1 is not UTF-8; .*save it as UTF-8"
+REFUSED = {
+    "as UTF-16": (lambda text: text.encode("utf-16"), NOT_UTF_8),
+    "as UTF-16 without a mark": (lambda text: text.encode("utf-16-le"), NOT_UTF_8),
+    "as Latin-1": (lambda text: b"# M\xe4rz\n" + text.encode(), NOT_UTF_8),
+    "joined": (lambda text: f"\ufeff\n\ufeff{text}".encode(), r"U\+FEFF \(byte order mark\)"),
+    "from a web page": (lambda text: f"\xa0{text}".encode(), r"U\+00A0 \(no-break space\)"),
 }
 KEY = Key(bytes(32)).to_text()
 TOKEN = "token-0123456789abcdef"
@@ -199,11 +206,90 @@ async def test_a_file_is_read_however_it_was_saved(tmp_path, monkeypatch, kind, 
     assert found[0] == found[1]
 
 
+@pytest.mark.parametrize("saved", REFUSED)
+@pytest.mark.parametrize("kind", FILES)
+@pytest.mark.asyncio
+async def test_a_file_that_is_saved_otherwise_is_refused_with_the_cause(tmp_path, kind, saved):
+    (text, read), (save, cause) = FILES[kind], REFUSED[saved]
+    path = tmp_path / "file"
+    path.touch(0o600)
+    path.write_bytes(save(text))
+    with pytest.raises(PeerUpgradeError, match=cause) as refused:
+        await read(str(path))
+    assert TOKEN not in str(refused.value)
+    assert KEY not in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("token", "c4n4ry\xa0"),
+        ("store", "redis://:c4n4ry\u200b@h"),
+        ("notify_url", "https://h/c4n4ry\xad"),
+        ("notify_key", "\ufeff\ufeffc4n4ry"),
+        ("cluster", "sh\ufeffop"),
+        ("state_dir", "/var/my\xa0state"),
+        ("join", "a:1\xa0b:1"),
+        ("labels", "up\u200bgrade=last"),
+        ("labels", "upgrade=last\u200b"),
+        ("labels", "rack=a\xa0upgrade=last"),
+        ("probe_headers", "Authorization=c4n4ry\u200b"),
+        ("run", "app --port\xa080"),
+        ("run", "sh -ec 'app --port\xa080'"),
+    ],
+)
+def test_an_invisible_character_in_a_setting_is_named(monkeypatch, name, text):
+    monkeypatch.setenv(f"PEERUPGRADE_{name.upper()}", text)
+    with pytest.raises(ConfigError, match=f"(?i){name}.* has the invisible character") as refused:
+        read_configuration({}, None)
+    assert "c4n4ry" not in str(refused.value)
+
+
+def test_a_variable_may_have_the_content_of_a_file_that_was_saved_on_windows(monkeypatch):
+    monkeypatch.setenv("PEERUPGRADE_TOKEN", "\ufeff0123456789abcdef\r\n")
+    assert read_configuration({}, None).node["token"] == "0123456789abcdef"
+
+
+def test_free_text_is_not_altered(tmp_path):
+    path = tmp_path / "node.toml"
+    path.write_text('run = "echo \'a\xa0b\'" # c\xa0d\nlabels = {place = "a\xa0b\u200cc"}', "utf-8")
+    found = read_configuration({}, str(path))
+    assert (found.agent.run, found.node["labels"]) == ("echo 'a\xa0b'", {"place": "a\xa0b\u200cc"})
+
+
+def test_a_variable_in_another_encoding_is_named(monkeypatch):
+    monkeypatch.setenv("PEERUPGRADE_ZONE", "Z\udcfcrich")
+    with pytest.raises(ConfigError, match="PEERUPGRADE_ZONE is not UTF-8"):
+        Settings.from_env(name="a", installed="1.0")
+    with pytest.raises(ConfigError, match="zone and labels are not valid text"):
+        Settings(name="a", installed="1.0", zone="Z\udcfcrich")
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "where"),
+    [
+        ("strategy", 'windows = ["sat\xa000:00-24:00"]', "windows in"),
+        ("fleet", '[[clusters]]\nname = "a"\nservers = ["x\u200b"]', "servers of a in"),
+    ],
+)
+def test_an_invisible_character_in_a_quoted_value_is_named(tmp_path, kind, text, where):
+    (tmp_path / "file").write_text(text, "utf-8")
+    with pytest.raises(ConfigError, match=f"{where} .* has the invisible character"):
+        FILES[kind][1](str(tmp_path / "file"))
+
+
+@pytest.mark.parametrize(("url", "token"), [("127.0.0.1:1/\u200b", ""), ("127.0.0.1:1", "a\u200b")])
+@pytest.mark.asyncio
+async def test_a_client_sends_no_invisible_character(url, token):
+    with pytest.raises(ConfigError, match=r"has the invisible character U\+200B"):
+        await peerupgrade.Client(url, token).cluster()
+
+
 @pytest.mark.parametrize(
     ("data", "message"),
     [
         (b"a\nb\xfc\n", "x: line 2 is not UTF-8; save it as UTF-8"),
-        ("a\nb".encode("utf-16-le"), "x: line 1 is not text; save it as UTF-8"),
+        (b"\xef\xbb\xbfa\n\xfc\n", "x: line 2 is not UTF-8; save it as UTF-8"),
     ],
 )
 def test_what_is_no_text_is_named_with_its_line(tmp_path, monkeypatch, data, message):
@@ -252,7 +338,6 @@ def test_a_file_of_one_value_has_one_line(tmp_path):
         ('"a b"', "a b"),
         ("'a'", "a"),
         (" a ", "a"),
-        ("\ufeffa", "a"),
         ("'a' 'b'", "'a' 'b'"),
         ('"', '"'),
         ("it's", "it's"),
@@ -266,10 +351,17 @@ def test_quotes_of_an_env_file_are_ignored(monkeypatch, text, value):
     assert texts.variable("PEERUPGRADE_X") == value
 
 
-def test_a_program_with_a_blank_in_its_path_keeps_its_quotes(tmp_path):
+def test_a_program_with_a_blank_in_its_path_is_told_its_spelling(tmp_path, monkeypatch):
+    def lack(text):
+        monkeypatch.setenv("PEERUPGRADE_RUN", text)
+        return find_lack(shlex.split(read_configuration({}, None).agent.run))
+
     program = tmp_path / "my app"
-    program.touch(0o700)
-    assert texts.plain(f"'{program}'") == f"'{program}'"
+    program.write_text("#!/bin/sh\n")
+    program.chmod(0o700)
+    advice = lack(f"'{program}'").hint.partition("so write ")[2].removesuffix(" there")
+    assert lack(advice) is None  # from an env file
+    assert lack(*shlex.split(advice)) is None  # from a shell
 
 
 @pytest.mark.parametrize("text", ["secret # of staging", "secret #staging", "# the secret", "#"])
@@ -279,33 +371,6 @@ def test_a_hash_is_part_of_the_value_with_a_warning(monkeypatch, caplog, text):
     assert texts.variable("PEERUPGRADE_TOKEN") == texts.variable("PEERUPGRADE_TOKEN") == text
     assert caplog.text.count("PEERUPGRADE_TOKEN has a '#', which is read as part of its value") == 1
     assert "secret" not in caplog.text
-
-
-@pytest.mark.parametrize(
-    ("text", "found"),
-    [
-        ("a b", ["a", "b"]),
-        ("a,b, c", ["a", "b", "c"]),
-        ("rack=a,upgrade=last", ["rack=a", "upgrade=last"]),
-        ("rack=a;upgrade=last", ["rack=a", "upgrade=last"]),
-        ('["a", "b c"]', ["a", "b c"]),
-        ('{"rack": "a b", "os": "x"}', ["rack=a b", "os=x"]),
-        ('note="a b" rack=a', ['note="a b"', "rack=a"]),
-        ("rack=a,note='a, b=c';os=x", ["rack=a", "note='a, b=c'", "os=x"]),
-        ("note=it's os=don't", ["note=it's", "os=don't"]),
-        ('note="a os=x', ['note="a', "os=x"]),
-        ("[::1]:80,[::2]:80", ["[::1]:80", "[::2]:80"]),
-        ('["a', ['["a']),
-        ("dn=CN=a,OU=b", ["dn=CN=a,OU=b"]),
-        ("rack=a,dn=CN=a;OU=b,upgrade=last", ["rack=a", "dn=CN=a;OU=b", "upgrade=last"]),
-        ("key=YQ==,os=x", ["key=YQ==", "os=x"]),
-        ("racks=a,b os=x", ["racks=a,b", "os=x"]),
-        ("redis://a,redis://b", ["redis://a", "redis://b"]),
-        ("redis+sentinel://a,b/x redis://c", ["redis+sentinel://a,b/x", "redis://c"]),
-    ],
-)
-def test_items_are_separated_by_blanks_or_commas(text, found):
-    assert texts.items(text) == found
 
 
 def test_every_file_may_be_below_the_home_directory(tmp_path, monkeypatch):

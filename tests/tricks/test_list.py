@@ -15,23 +15,24 @@ FRAMES = re.compile(
 )
 HOOKS = re.compile(
     r"(faulthandler|unittest\.mock)\..*|ctypes\.pythonapi|inspect\.(stack|trace)|gc\.get_\w+"
-    r"|sys\.(settrace|setprofile|addaudithook|meta_path)|math\.copysign"
+    r"|sys\.(settrace|setprofile|addaudithook|meta_path)"
     r"|peerupgrade\.tricks\.patching\..*"
 )
 SIGNALS = re.compile(r"signal\.(signal|set_wakeup_fd)|.*\.add_signal_handler")
-OWN_PROCESSES = ("agent/", "cli/", "lab/")  # these may handle their signals, and set fields by name
+# These may handle their signals, and set fields by name.
+OWN_PROCESSES = ("agent/", "cli/", "demo/", "loadtest/")
 PRIVATE = re.compile(r"_[A-Za-z]\w*")
 DOCUMENTED = {"_exit", "_thread", "_meta", "_replace", "_asdict", "_fields", "_value_"}
 BY_NAME = ("getattr", "hasattr", "setattr", "delattr")
 
 
 class Module:
-    """Finds the tricks in a source file. `known` are further private names of our own."""
+    """Finds the tricks in a source file."""
 
-    def __init__(self, source, *, owns_process=False, known=()):
+    def __init__(self, source, *, owns_process=False):
         self.source, self.owns_process = source, owns_process
         self.nodes = [node for node in ast.walk(ast.parse(source)) if hasattr(node, "lineno")]
-        self.imported, self.own = {}, {*DOCUMENTED, *known}
+        self.imported, self.own = {}, set(DOCUMENTED)
         for node in self.nodes:
             match node:
                 case ast.Import(names):
@@ -106,12 +107,9 @@ def is_foreign(path):
 
 def test_exactly_the_listed_modules_use_tricks():
     sources = {str(path.relative_to(PACKAGE)): path.read_text() for path in PACKAGE.rglob("*.py")}
-    core = "".join(source for name, source in sources.items() if name.startswith("core/"))
-    of_core = set(re.findall(r"self\.(_\w+)", core))  # the explorer compares whole nodes
     found = {}
     for name, source in sources.items():
-        known = of_core if name.startswith("lab/") else ()
-        module = Module(source, owns_process=name.startswith(OWN_PROCESSES), known=known)
+        module = Module(source, owns_process=name.startswith(OWN_PROCESSES))
         if lines := module.tricks():
             found[name] = lines
     listed = set(re.findall(r"`(?!tests/)([\w/]+\.py)`", sources["tricks/__init__.py"]))

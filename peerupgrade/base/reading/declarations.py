@@ -8,12 +8,11 @@ reference are all derived from such a line.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import MISSING, dataclass, fields
 from functools import cache
 from math import isfinite
-from typing import Annotated, Any, TypeAlias, get_args, get_type_hints
+from typing import Annotated, Any, TypeAlias, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import Meta, Struct
@@ -26,7 +25,7 @@ Count: TypeAlias = Annotated[int, Meta(ge=1)]
 PATH = Meta(extra={"path": True})  # marks paths, and lists of them
 
 
-def about(  # noqa: PLR0913 - each is one optional property of a declaration
+def about(
     group: str,
     description: str,
     *,
@@ -34,7 +33,6 @@ def about(  # noqa: PLR0913 - each is one optional property of a declaration
     empty: str = "",
     instead_of: str = "",
     secret: bool = False,
-    deprecated: str = "",
     level: int = 1,
 ) -> Meta:
     """Build the annotation that documents a setting, and says how it may be given.
@@ -49,21 +47,17 @@ def about(  # noqa: PLR0913 - each is one optional property of a declaration
         instead_of: The name of the setting to which this one is an alternative.
         secret: Whether the value is a secret. The setting then has no command-line option, because
             every user of the machine can see command lines.
-        deprecated: If the setting is deprecated, the advice on what to use instead.
         level: The first version of peerupgrade's own protocol in which nodes respect the setting;
             see `core/model/levels.py`.
     """
     if empty:
         description += f" Empty: {empty}."
-    if deprecated:
-        description += f" Deprecated: {deprecated}."
     extra = {
         "group": group,
         "default": default,
         "empty": empty,
         "instead_of": instead_of,
         "secret": secret,
-        "deprecated": deprecated,
         "level": level,
     }
     return Meta(description=description, extra=extra)
@@ -76,15 +70,15 @@ class Declaration:
     Attributes:
         kind: The declared type including its constraints, such as a minimum, which msgspec checks.
         plain: The same type without those constraints.
-        default: The default value; None if the setting is required.
+        default: The default value; None if the setting is required, or has no value unless given.
         default_text: The default in words; "" if there is none.
         empty: The meaning of an empty value, in words. If this is "", an empty value is treated as
             if the setting were not given.
         hidden: Whether the value may contain a secret, and is therefore never shown.
         is_path: Whether the value is a path, or contains paths.
-        is_optional: Whether the setting is a list whose field is None unless it is given, so that
-            an empty list counts as given. Files and variables have no None, so `kind`, `plain` and
-            `default` describe only the list.
+        is_optional: Whether the setting's field is None unless it is given, so that 0 or an empty
+            list counts as given. Files and variables have no None, so `kind` and `plain` describe
+            only the given values.
     """
 
     name: str
@@ -98,7 +92,6 @@ class Declaration:
     instead_of: str
     secret: bool
     hidden: bool
-    deprecated: str
     is_path: bool
     is_optional: bool
     level: int
@@ -120,10 +113,6 @@ class Declaration:
             return value != ""
         return bool(self.empty) or value not in ("", (), [], {})
 
-    def deprecation(self, where: str) -> str:
-        """Return the warning that this setting, which it calls `where`, is deprecated."""
-        return f"{where} is deprecated: {self.deprecated}"
-
 
 @cache
 def declarations(declared: type) -> Mapping[str, Declaration]:
@@ -140,8 +129,9 @@ def declarations(declared: type) -> Mapping[str, Declaration]:
         if field.default_factory is not MISSING:
             default = field.default_factory()
         if field.default is None:
-            listed, _ = get_args(plain[field.name])
-            kinds[field.name], plain[field.name], default = listed, listed, ()
+            kinds[field.name], _ = get_args(kinds[field.name].__origin__)
+            plain[field.name], _ = get_args(plain[field.name])
+            default = () if get_origin(plain[field.name]) is tuple else None
         by_name[field.name] = Declaration(
             name=field.name,
             kind=kinds[field.name],
@@ -154,7 +144,6 @@ def declarations(declared: type) -> Mapping[str, Declaration]:
             instead_of=extra["instead_of"],
             secret=extra["secret"],
             hidden=not field.repr,
-            deprecated=extra["deprecated"],
             level=extra["level"],
             is_path=extra.get("path", False),
             is_optional=field.default is None,
@@ -169,7 +158,7 @@ def _default_text(default: object) -> str:
 
 
 def check_all(settings: object, declared: Mapping[str, Declaration]) -> None:
-    """Apply `check` to every setting of a dataclass, and warn of deprecated ones that are given."""
+    """Apply `check` to every setting of a dataclass."""
     for name, declaration in declared.items():
         value = getattr(settings, name)
         if value is None and declaration.is_optional:
@@ -177,8 +166,6 @@ def check_all(settings: object, declared: Mapping[str, Declaration]) -> None:
         if value is declaration.default and value is not None:
             continue  # most fields of most nodes
         check(name, value, declaration.kind, hidden=declaration.hidden)
-        if declaration.deprecated and value != declaration.default:
-            warnings.warn(declaration.deprecation(name), DeprecationWarning, stacklevel=4)
 
 
 def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: bool = True) -> Any:

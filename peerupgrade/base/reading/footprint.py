@@ -68,6 +68,7 @@ class Footprint:
 
     Attributes:
         renamed: What is removed only in that it gets another name.
+        renamed_to: The new names of those, each with the name that it had before the revision.
         dropped: The tables and columns whose values it drops, by the names that they had before it.
             Something else may have such a name afterwards.
         released: The columns that it passes to `remove_column`.
@@ -78,8 +79,14 @@ class Footprint:
             writes rows; in lower case, and without texts, quotes and comments.
         calls: The names of the functions and methods that it calls.
         attributes: The attributes and keys that it reads, in lower case, as in `row.euros`.
+        assigned: The attributes and columns to which its Python code gives a value that may differ
+            between rows, in lower case.
+        computed: Those of them whose value is no constant.
+        types: The source code of the type of each column that it adds or renames, if it gives one.
         variables: The names of the variables that it reads.
         breaking: The line and the name of each call after which the previous release would fail.
+        has_branches: Whether an `if` or a `try` may keep some of its calls from running.
+        drops_unknown: Whether it drops a table or a column whose name is not known.
         is_complete: False if it changes something whose name is not known.
     """
 
@@ -87,6 +94,7 @@ class Footprint:
     added: set[Name] = field(default_factory=set)
     altered: set[Name] = field(default_factory=set)
     renamed: set[Name] = field(default_factory=set)
+    renamed_to: dict[Name, Name] = field(default_factory=dict)
     dropped: set[Name] = field(default_factory=set)
     released: set[Name] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
@@ -95,11 +103,16 @@ class Footprint:
     statements: set[str] = field(default_factory=set)
     calls: set[str] = field(default_factory=set)
     attributes: set[str] = field(default_factory=set)
+    assigned: set[str] = field(default_factory=set)
+    computed: set[str] = field(default_factory=set)
+    types: dict[Name, str] = field(default_factory=dict)
     variables: set[str] = field(default_factory=set)
     breaking: set[tuple[int, str]] = field(default_factory=set)
     has_trigger: bool = False
     commits: bool = False
     uses_helpers: bool = False
+    has_branches: bool = False
+    drops_unknown: bool = False
     is_complete: bool = True
 
     @property
@@ -121,6 +134,15 @@ class Footprint:
 def read_footprint(tree: ast.Module, variables: dict[str, Any]) -> Footprint:
     """Return what a revision's `upgrade` does. `variables` are its globals, if it was imported."""
     return _Reader(tree, variables).footprint
+
+
+def sql_footprint(texts: Iterable[str]) -> Footprint:
+    """Return what a series of SQL texts does."""
+    reader = _Reader(ast.Module([], []), {})
+    for text in texts:
+        reader.read_sql(text)
+        reader.footprint.statements |= sql_texts.statements(text)
+    return reader.footprint
 
 
 class _Batch(NamedTuple):
@@ -159,6 +181,7 @@ class _Reader:
         if "globals" in found.variables:  # Alembic's template `multidb` calls its functions so
             self._read_breaking(name for name in self._functions if name.startswith("upgrade_"))
         found.released = {name for name in found.released if UNKNOWN not in str(name)}
+        found.drops_unknown = any(UNKNOWN in str(name) for name in found.dropped)
         for names in (found.removed, found.dropped, found.added, found.altered):
             unknown = {name for name in names if UNKNOWN in str(name)}
             found.is_complete &= not unknown
@@ -226,6 +249,9 @@ class _Reader:
 
     def _visit(self, node: ast.AST) -> None:
         self._note_text(node)
+        self.footprint.has_branches |= isinstance(node, ast.If | ast.Try)
+        self.footprint.assigned.update(name.lower() for name in _assigned_by(node))
+        self.footprint.computed.update(name.lower() for name in _computed_by(node))
         match node:
             case ast.Expr(ast.Constant()):  # a docstring
                 return
@@ -312,7 +338,7 @@ class _Reader:
         if is_own:
             self._enter(called, call)
         elif called in ("execute", "exec_driver_sql"):
-            self._sql(str(self._arguments(call, "sqltext").get("sqltext", UNKNOWN)))
+            self.read_sql(str(self._arguments(call, "sqltext").get("sqltext", UNKNOWN)))
         elif named := _NAMED.fullmatch(called):
             given = self._arguments(call, "name")
             name = given.get("name") or given.get("index_name") or given.get("constraint_name")
@@ -320,7 +346,7 @@ class _Reader:
         else:
             found.commits |= called == "autocommit_block"
             found.uses_helpers |= self._is_ours and called in ("replace_column", "remove_column")
-            self._operation(called, self._arguments(call, "table_name", "column_name"))
+            self._operation(called, call)
 
     def _note_data(self, call: ast.Call) -> None:
         """Note what shows whether the revision copies values, and which columns it gives up."""
@@ -347,7 +373,8 @@ class _Reader:
             for child in ast.iter_child_nodes(node):
                 yield from self._strings(child)
 
-    def _operation(self, called: str, given: dict[str, Any]) -> None:
+    def _operation(self, called: str, call: ast.Call) -> None:
+        given = self._arguments(call, "table_name", "column_name")
         found, schema = self.footprint, given.get("schema")
         first = given.get("table_name") or given.get("old_table_name", UNKNOWN)
         second = given.get("column_name") or given.get("column") or given.get("new_table_name")
@@ -361,10 +388,13 @@ class _Reader:
                 self._rename(table, Name.of(second, "", schema))
             case "add_column":
                 found.added.add(column)
+                found.types[column] = _type_in(call)
             case "drop_column":
                 self._drop(column)
             case "alter_column" if given.get("new_column_name"):
-                self._rename(column, Name.of(first, given["new_column_name"], schema))
+                self._rename(column, new := Name.of(first, given["new_column_name"], schema))
+                types = (ast.unparse(one.value) for one in call.keywords if one.arg == "type_")
+                found.types[new] = next(types, "")
             case "alter_column" if "comment" not in given or given.keys() & {
                 "type_",
                 "nullable",
@@ -382,9 +412,10 @@ class _Reader:
         self._former_names[new] = self._former_names.pop(old, old)
         self.footprint.removed.add(old)
         self.footprint.renamed.add(old)
+        self.footprint.renamed_to[new] = self._former_names[new]
         self.footprint.added.add(new)
 
-    def _sql(self, sql: str) -> None:
+    def read_sql(self, sql: str) -> None:
         found = self.footprint
         found.is_complete &= sql != UNKNOWN
         sql = sql_texts.without_texts(sql)
@@ -421,6 +452,47 @@ def _actions(sql: str) -> Iterator[tuple[str, Name, Name]]:
                 yield verb.upper(), Name.of(name), Name.of(new)
             elif name.upper() not in ("CHECK", "UNIQUE", "PRIMARY", "FOREIGN"):
                 yield verb.upper(), Name.of(table, name), Name.of(table, new)
+
+
+def _type_in(add_column: ast.Call) -> str:
+    match add_column.args:
+        case [*_, ast.Call(args=[_, type_, *_])]:
+            return ast.unparse(type_)
+        case _:
+            return ""
+
+
+def _computed_by(node: ast.AST) -> Iterator[str]:
+    """Yield the names in `row.cents = x`, `values(cents=x)` and `{"cents": x}`, for no constant."""
+    match node:
+        case ast.Assign([ast.Attribute(_, name)], value) if not isinstance(value, ast.Constant):
+            yield name
+        case _:
+            yield from (name for name, one in _pairs(node) if not isinstance(one, ast.Constant))
+
+
+def _assigned_by(node: ast.AST) -> Iterator[str]:
+    """Yield the computed names, and those that get a constant in rows that a condition chooses."""
+    yield from _computed_by(node)
+    match node:
+        case ast.If(body=body, orelse=otherwise):
+            for one in (*body, *otherwise):
+                if isinstance(one, ast.Assign) and isinstance(one.targets[0], ast.Attribute):
+                    yield one.targets[0].attr
+        case ast.Dict() | ast.Call():
+            calls = [one for one in ast.walk(node) if isinstance(one, ast.Call)]
+            if any(_called(one) in ("where", "filter", "filter_by") for one in calls):
+                yield from (name for inner in ast.walk(node) for name, _ in _pairs(inner))
+        case _:
+            pass
+
+
+def _pairs(node: ast.AST) -> Iterator[tuple[str, ast.expr]]:
+    if isinstance(node, ast.Call) and _called(node) in ("values", "update"):
+        yield from ((one.arg, one.value) for one in node.keywords if one.arg)
+    elif isinstance(node, ast.Dict):
+        for key, value in zip(node.keys, node.values, strict=True):
+            yield str(getattr(key, "attr", None) or getattr(key, "value", "")), value
 
 
 def _read_attribute(node: ast.AST) -> str:

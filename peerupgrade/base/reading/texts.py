@@ -1,62 +1,79 @@
 """Reads the texts that people write: files, variables, and versions that programs return.
 
-Editors, Windows, spreadsheets and containers save a text in ways of their own: with a byte order
-mark, as UTF-16, with other line ends, with the quotes of an env file. All such texts are read here,
-so they mean the same everywhere. `tests/base/test_texts.py` checks that there is no other way.
+A text is UTF-8, with or without a byte order mark, and with any line ends. Nothing else is detected
+or repaired, because a repair may alter a value. Instead, an error names the cause. All such texts
+are read here, and `tests/base/test_texts.py` checks that there is no other way.
 """
 
 from __future__ import annotations
 
-import codecs
-import json
+import io
 import logging
 import os
 import re
-from collections.abc import Iterable, Iterator
+import unicodedata
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from select import select
+from string import whitespace
+from urllib.parse import quote
 
 from peerupgrade.base.reading import bounded
-from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.errors import ConfigError
 
-_MARKS = (  # UTF-32 first, because its mark begins with that of UTF-16
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
-_AS_UTF_8 = "save it as UTF-8"
 _PIPE_S = 10.0  # limit for the program that writes to a pipe
 _FROM_PIPES: dict[str, bytes] = {}  # what pipes have returned, by path
-# A whole value in quotes, perhaps behind KEY=; or what is between two blanks, up to such a value.
-_ITEM = re.compile(
-    r"""[\s,;]*(?:((?:[^\s="',;]+=)?(?:"[^"]*"|'[^']*'))(?=[\s,;]|$)"""
-    r"""|(\S+?)(?=\s|$|[,;][^\s="',;]+=["']))"""
-)
-_JSON = re.compile(r"[\[{]\s*[\"\]}]")
 _QUOTED = re.compile(r"'[^']*'|\"(?:\\.|[^\"\\])*\"")
 _COMMENT = re.compile(r"\s#|^#(\s|$)")
 _COMMENT_OF_COMMAND = re.compile(r"\s#(\s|$)")  # others may be arguments, such as #operations
-_NEXT_PAIR = re.compile(r"([,;])(?=[^,;=]+=)")
-_NESTED_PAIR = re.compile(r"[^=]+=[^=]+=[^=]")  # dn=CN=a, but not the padding in key=YQ==
 _COMMANDS = ("_COMMAND", "_COMMANDS", "_RUN")
-_SHELL_VARIABLE = re.compile(r"\$[\w{]")
 
 
-def decode(data: bytes, errors: str = "strict") -> str:
-    """Decode UTF-8, or the encoding of a byte order mark, and normalise the line ends.
+def as_text(data: bytes, errors: str = "strict") -> str:
+    """Decode UTF-8 as `bytes.decode` does, without a leading mark and with Unix line ends."""
+    return io.TextIOWrapper(io.BytesIO(data), "utf-8-sig", errors).read()
 
-    Invalid bytes are handled as by `bytes.decode`.
+
+def decode(data: bytes, where: str, hint: str = "save it as UTF-8") -> str:
+    """Like `as_text`, but raise a `ConfigError` that names `where` and the first wrong line."""
+    try:
+        text = as_text(data)
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+    else:
+        if "\0" not in text:  # UTF-16 without a mark would pass as UTF-8 with many of these
+            return text
+        line = text.count("\n", 0, text.index("\0")) + 1
+    raise ConfigError(f"cannot read {where}: line {line} is not UTF-8", hint=hint)
+
+
+def check_visible(where: str, value: object) -> None:
+    """Raise `ConfigError` if a text, or any text in a list or a table, has an invisible character.
+
+    Such characters come from web pages and from joined files. The message shows no other part of
+    the value, which may be a secret.
     """
-    encoding = next((name for mark, name in _MARKS if data.startswith(mark)), "utf-8")
-    text = data.decode(encoding, errors)
-    # Concatenated files have byte order marks in the middle, and text that was copied from a web
-    # page has non-breaking spaces.
-    text = text.replace("\ufeff", "").replace("\xa0", " ")
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+    if isinstance(value, Mapping):
+        value = list(value.items())
+    if isinstance(value, list | tuple):
+        for item in value:
+            check_visible(where, item)
+    elif isinstance(value, str):
+        for char in value:
+            if not (char.isprintable() or char in "\t\r\n"):
+                raise _invisible(where, char, is_url="://" in value)
+
+
+def _invisible(where: str, char: str, *, is_url: bool) -> ConfigError:
+    if unicodedata.category(char) == "Cs":  # how Python passes on the invalid bytes of a variable
+        return ConfigError(f"{where} is not UTF-8", hint="give it in UTF-8")
+    name = "byte order mark" if char == "\ufeff" else unicodedata.name(char, "unprintable").lower()
+    hint = "remove it, or type an ordinary space there" if char.isspace() else "remove it"
+    if is_url:
+        hint += f"; if a URL needs it, write {quote(char)}"
+    return ConfigError(f"{where} has the invisible character U+{ord(char):04X} ({name})", hint=hint)
 
 
 def read_file(path: str | Path, what: str = "") -> str:
@@ -68,19 +85,10 @@ def read_file(path: str | Path, what: str = "") -> str:
     where = f"{what} {path}".strip()
     try:
         data = _from_pipe(str(path), where) if Path(path).is_fifo() else bounded.file_bytes(path)
-        text = decode(data)
     except OSError as error:
         hint = _remedy(path, error)
         raise ConfigError(f"cannot read {where}: {error.strerror}", hint=hint) from error
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise ConfigError(
-            f"cannot read {where}: line {line} is not UTF-8", hint=_AS_UTF_8
-        ) from error
-    if "\0" in text:
-        line = text.count("\n", 0, text.index("\0")) + 1
-        raise ConfigError(f"cannot read {where}: line {line} is not text", hint=_AS_UTF_8)
-    return text
+    return decode(data, where)
 
 
 def _remedy(path: str, error: OSError) -> str:
@@ -88,7 +96,7 @@ def _remedy(path: str, error: OSError) -> str:
         return "check that this is the right file"
     if isinstance(error, PermissionError) and os.name == "posix" and os.geteuid() == 0:
         return f"root without capabilities needs permission like any user: chown root {path}"
-    return ""
+    return "give the whole path, because variables are not replaced in it" if "$" in path else ""
 
 
 @cache
@@ -117,16 +125,21 @@ def _from_pipe(path: str, where: str) -> bytes:
     return _FROM_PIPES[path]
 
 
-def entries(text: str) -> Iterator[tuple[int, str]]:
-    """Yield the lines of a text with their numbers, without comments and blank lines."""
+def entries(text: str, where: str) -> Iterator[tuple[int, str]]:
+    """Yield the numbered lines of the file `where`, without comments and blank lines.
+
+    An invisible character outside of a comment raises `ConfigError`.
+    """
     for number, line in enumerate(text.split("\n"), 1):
-        if content := re.sub(r"(^|\s)#.*", "", line).strip():
+        if content := re.sub(r"(^|[ \t])#.*", "", line).strip(whitespace):
+            check_visible(f"line {number} of {where}", content)
             yield number, content
 
 
 def read_value(path: str | Path, what: str) -> str:
     """Like `read_file`, for a file that must have exactly one line, such as a token."""
     value = plain(read_file(path, what))
+    check_visible(f"{what} {path}", value)
     if not value:
         raise ConfigError(f"{what} {path} is empty")
     if "\n" in value:
@@ -141,7 +154,8 @@ def variable(name: str) -> str:
     causes a warning, because the env files of containers and systemd units do not remove real
     comments.
     """
-    text = os.environ.get(name, "")
+    # A variable often has the content of a file, as with a secret that was saved on Windows.
+    text = as_text(os.fsencode(os.environ.get(name, "")), "surrogateescape")
     comment = _COMMENT_OF_COMMAND if name.endswith(_COMMANDS) else _COMMENT
     if comment.search(_QUOTED.sub("", text)):
         warn_once(
@@ -151,18 +165,14 @@ def variable(name: str) -> str:
     return plain(text)
 
 
-def whole_path(where: str, path: str) -> str:
-    """Expand a leading `~/` as a shell does, unless a file has exactly this name.
+def visible_variable(name: str) -> str:
+    """Like `variable`, but raise `ConfigError` if the value has an invisible character."""
+    check_visible(name, value := variable(name))
+    return value
 
-    A shell variable or a missing home directory raises a `ConfigError` about the setting `where`.
-    """
-    if os.path.lexists(path):
-        return path
-    if _SHELL_VARIABLE.search(path):
-        raise ConfigError(
-            f"{where} is {path!r}, but variables are not replaced in paths",
-            hint="give the whole path; ~/ is the home directory",
-        )
+
+def whole_path(where: str, path: str) -> str:
+    """Expand a leading `~/` as a shell does, or raise a `ConfigError` about the setting `where`."""
     if not path.startswith("~/"):
         return path
     with suppress(RuntimeError):
@@ -174,93 +184,8 @@ def whole_path(where: str, path: str) -> str:
 
 def plain(value: str) -> str:
     """Strip the spaces and quotes that an env file or the like has left around a value."""
-    value = value.replace("\ufeff", "").strip()
-    quote, inner = value[:1], value[1:-1]
-    if len(value) < 2 or quote not in "\"'" or value[-1] != quote or quote in inner:
+    value = value.strip(whitespace)
+    first, inner = value[:1], value[1:-1]
+    if len(value) < 2 or first not in "\"'" or value[-1] != first or first in inner:
         return value
-    # A command needs its quotes if the path of its program contains a space.
-    is_program = " " in inner and os.access(inner, os.X_OK) and not Path(inner).is_dir()
-    return value if is_program else inner.strip()
-
-
-def items(text: str) -> list[str]:
-    """Split the text of a list setting at spaces and commas, or parse it as JSON.
-
-    The text is not split at a comma between the hosts of one URL, or inside the value of a
-    KEY=VALUE pair. Quoted text is not split either, and keeps its quotes.
-    """
-    if _JSON.match(text):
-        with suppress(ValueError, RecursionError):
-            data = json.loads(text)
-            return [f"{key}={data[key]}" if isinstance(data, dict) else str(key) for key in data]
-    matches = _ITEM.finditer(text)
-    return [
-        item
-        for match in matches
-        for item in ([match[1]] if match[1] else split_at_commas(match[2]))
-    ]
-
-
-def split_at_commas(word: str) -> list[str]:
-    """Split a word at the commas that separate items, but not at those inside of URLs or values."""
-    if "://" in word:
-        pieces = re.split(r",(?=[\w+]+://)", word)
-    elif "=" in word:
-        pieces = _split_pairs(word)
-    else:
-        pieces = word.split(",")
-    return [item for item in pieces if item]
-
-
-def _split_pairs(word: str) -> list[str]:
-    """Split a word such as `a=1,b=2` into its KEY=VALUE pairs.
-
-    If a value itself contains `=`, the pairs after it belong to that value, so `dn=CN=a,OU=b` is
-    one pair.
-
-    But `upgrade=...` always begins a new pair, because that label decides the order in which nodes
-    are upgraded.
-    """
-    first, *rest = _NEXT_PAIR.split(word)
-    pairs = [first]
-    for separator, pair in zip(rest[::2], rest[1::2], strict=True):
-        if _NESTED_PAIR.match(pairs[-1]) and not pair.startswith("upgrade="):
-            pairs[-1] += separator + pair
-        else:
-            pairs.append(pair)
-    return pairs
-
-
-def option_items(word: str) -> list[str]:
-    """Split the value of a command-line option that takes a list into its items.
-
-    Quotes prevent the split, as in `KEY="a,b=c"`. The empty list is written `[]`.
-    """
-    if word == "[]":
-        return []
-    key, _, value = word.partition("=")
-    if _QUOTED.fullmatch(value) and _NEXT_PAIR.search(value):
-        return [f"{key}={value[1:-1]}"]
-    return split_at_commas(word)
-
-
-def readings(where: str, words: Iterable[str]) -> Iterator[str]:
-    """Yield a warning for each word that could be read as one KEY=VALUE pair or as several.
-
-    The warning says how the word was read. It names only keys, because values may be secret.
-    `where` names the setting that has these words.
-    """
-    for word in words:
-        if _NEXT_PAIR.search(_QUOTED.sub("", word).partition("=")[2]):
-            keys = [item.partition("=")[0] for item in option_items(word)]
-            count = "one item" if len(keys) == 1 else f"{len(keys)} items"
-            yield masked(
-                f"{where} has a text with two readings, which is taken as {count}"
-                f" ({', '.join(keys)}). To be explicit, give the items separately, and write"
-                ' KEY="a,b=c" for a value with a comma'
-            )
-
-
-def unquoted_words(text: str) -> list[str]:
-    """Split a text into words, leaving out everything that is in quotes."""
-    return _QUOTED.sub("", text).split()
+    return inner.strip(whitespace)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from peerupgrade.base.reading.guesses import closest_name
-from peerupgrade.base.reading.texts import read_file, warn_once
+from peerupgrade.base.reading.texts import check_visible, read_file, warn_once
 from peerupgrade.errors import ConfigError
 
 # What to do about an error, by the beginning of its text.
@@ -28,6 +28,7 @@ _DEEP_KEY = re.compile(
     rf"""(?:^|[\[{{,])(?:[ \t]*+(?:[\w-]++|"[^"\n]*+"|'[^'\n]*+')[ \t]*+\.){{{_DEPTH_MAX}}}""",
     re.MULTILINE,
 )
+_POSITION = re.compile(r"\(at line (\d+), column (\d+)\)$")
 _HEADER = re.compile(r"^[ \t]*\[+([^\]\n]+)\]", re.MULTILINE)
 
 
@@ -51,7 +52,7 @@ def read_toml(
     contents = parse_toml(path, text)
     for key, value in contents.items():
         if key not in known:
-            close = closest_name(key, known, "store")
+            close = closest_name(key, known)
             hint = f"did you mean {close!r}?" if close else f"known keys: {', '.join(known)}"
             if isinstance(value, dict) and value.keys() & set(known):
                 hint = f"remove the line [{key}], because these keys stand above all tables"
@@ -82,6 +83,9 @@ def parse_toml(path: Path, text: str) -> dict[str, Any]:
     except RecursionError:
         pass
     except ValueError as error:
+        if at := _POSITION.search(str(error)):
+            char = text.split("\n")[int(at[1]) - 1][int(at[2]) - 1 :][:1]
+            check_visible(f"line {at[1]}, column {at[2]} of {path}", char)
         hints = [hint for text, hint in _REMEDIES.items() if re.match(text, str(error))]
         hint = hints[0] if hints else "give a TOML file"
         raise ConfigError(f"cannot read {path}: {error}", hint=hint) from error
