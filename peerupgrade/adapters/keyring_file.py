@@ -45,10 +45,10 @@ class KeyringFile:
     def load(self) -> Keyring:
         """Read the keys; raise `ConfigError` if that fails, or if other users can read them."""
         self._loaded = self._file_state()
-        keys = [line for _, line in entries(self._read())]
-        keep_secret(*keys)
+        lines = dict(entries(self._read(), f"the keyring {self.path}"))
+        keep_secret(*lines.values())
         try:
-            return Keyring(Key.from_text(line) for line in keys)
+            return Keyring(map(Key.from_text, lines.values()))
         except ConfigError as error:
             raise ConfigError(f"{self.path}: {error.args[0]}", hint=error.hint) from None
 
@@ -120,7 +120,9 @@ class KeyringFile:
                 status = os.fstat(file.fileno())
                 data = bounded.whole(file, _BYTES_MAX)
         except bounded.TooLargeError:
-            raise self._no_keyring() from None
+            raise ConfigError(
+                f"{self.path} is not a keyring", hint="create one with peerupgrade keyring add"
+            ) from None
         except OSError as error:
             raise self._error("cannot be read", error) from error
         mode = stat.S_IMODE(status.st_mode)
@@ -132,16 +134,7 @@ class KeyringFile:
                 f"other users can read the keyring {self.path}, its mode is {mode:04o}",
                 hint=f"run chmod 600 {self.path}, and replace the keys if anyone has read them",
             )
-        text = decode(data, "replace")
-        # Comments may be in any language and encoding. A byte order mark alone is no text.
-        if bool(text) != bool(data) or not all(line.isascii() for _, line in entries(text)):
-            raise self._no_keyring()
-        return text
-
-    def _no_keyring(self) -> ConfigError:
-        return ConfigError(
-            f"{self.path} is not a keyring", hint="create one with peerupgrade keyring add"
-        )
+        return decode(data, f"the keyring {self.path}")
 
     def _file_state(self) -> _FileState | None:
         try:

@@ -19,7 +19,6 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import errno
-import os
 import select
 import socket
 import stat
@@ -202,12 +201,6 @@ def _listen(address: str, older: socket.socket | None) -> socket.socket:
     if not is_ip_address(host):
         raise ConfigError(f"{host!r} is not an IP address", hint="give 127.0.0.1, for example")
     if older is not None:
-        if _shares_address(older):
-            raise ConfigError(
-                f"a second socket listens on {address}, so no release can take over",
-                hint="roll back, then end the process that has it, which this command shows:"
-                f" ss -ltnp sport = :{port}",
-            )
         _attach(older, [_OLDER])
     made = bind_one("the program", socket.SOCK_STREAM, host, port, joins=older is not None)
     # This is set only after the bind, which must fail if another process has the address.
@@ -220,16 +213,6 @@ def _listen(address: str, older: socket.socket | None) -> socket.socket:
     if older is None:
         _attach(made, [_OLDER])
     return made
-
-
-def _shares_address(listener: socket.socket) -> bool:
-    """Return True if the kernel lists another socket that listens at the same TCP address.
-
-    After SIGUSR2, agents up to 0.2.0.dev2 left such a socket to the next program that they started.
-    """
-    address_by_inode = tcp_listeners("tcp6" if listener.family == socket.AF_INET6 else "tcp")
-    own = address_by_inode.pop(str(os.fstat(listener.fileno()).st_ino), None)
-    return own in address_by_inode.values()
 
 
 def tcp_listeners(table: str) -> dict[str, str]:

@@ -180,17 +180,3 @@ def test_a_copy_of_a_retired_socket_gets_no_connection(address):
         assert shares(address, second, third) == [0, TIMES]
     second.close()
     third.close()
-
-
-@pytest.mark.parametrize("address", HOSTS, indirect=True)
-def test_no_release_starts_beside_a_socket_that_an_earlier_agent_has_leaked(address):
-    first = listen(address)
-    with copy_of(first):
-        second = ListeningSockets.open([address], first)
-        second.take_over()
-        first.close()
-        with pytest.raises(ConfigError, match="a second socket"):
-            ListeningSockets.open([address], second).close()
-        assert shares(address, second) == [TIMES]
-    ListeningSockets.open([address], second).close()
-    second.close()

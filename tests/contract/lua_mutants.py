@@ -16,7 +16,7 @@ class Mutant:
     """A change of one place in a script.
 
     Attributes:
-        rules: The name of its twin in `tests/lab/sim/mutants.py`, or else the number of its rule
+        rules: The name of its twin in `tests/simulated/mutants.py`, or else the number of its rule
             and a word. Several names are separated by commas.
         old: Text that occurs once in the file. If it has a part «in marks», only that is replaced.
     """
@@ -82,6 +82,7 @@ _CHANGES = {
         ("R8b", "not found or not string.find(found, named, 1, true)"),
         ("R8 generation", "known[1] ~= generation"),
         ("R39 expired", "if «receives_documents»"),
+        ("R72", "now_ms < tonumber(lock.until_ms)", "true"),
         ("R39 layout", "layout ~= (known[3] or '0')"),
     ],
     "_job_locks": [("R90 term", "about_jobs[2] == about_jobs[1]", "true")],
@@ -97,6 +98,7 @@ _CHANGES = {
     ],
     "_partition": [
         ("R38", "redis.call('HGET', KEYS[1], 'identity') ~= identity"),
+        ("R72", "tonumber(epoch) < highest"),
         ("R1 epoch", "tonumber(request.epoch) < tonumber(record.epoch)"),
     ],
     "_prelude": [
@@ -287,7 +289,8 @@ _CHANGES = {
         ("R39 resolved", _MOVING),
         ("dropped formats", "is_wanted[parse(page[2][i + 1])]", "true"),
         ("parked key", "request.key == key", "true"),
-        ("parked kept", "request.action == 'skip'"),
+        ("parked kept", "«request.action == 'skip'» and raw"),
+        ("second skip", "earlier and not is_expired((select(3, parse(earlier))))"),
         ("R8 restored", "(record.downgrade or '') ~= ''"),
         ("restored key", "present and not is_expired((select(3, parse(present))))"),
     ],
@@ -322,7 +325,10 @@ _CHANGES = {
         ("R8d", "allowed and not allowed[format]"),
         ("R37 format", "newer[format]"),
         ("R39 stamps", "2 ^ 40", "0"),
-        ("R39 expiry", "ARGV[i + 3] == KEEP_TTL"),
+        ("R39 expiry", "or «ARGV[i + 3] == KEEP_TTL»"),
+        ("kept expiry", "ARGV[i + 3] == KEEP_TTL and is_gone"),
+        ("deleted skip", "redis.call('HDEL', SKIPPED, key)", ""),
+        ("R72", "is_replaced(job, epoch)"),
         ("R39 expected", "not raw and receives_documents"),
         ("R39 deleted", "bury(key)", ""),
     ],

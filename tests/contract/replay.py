@@ -14,13 +14,13 @@ from peerupgrade.adapters.memory_store.set_back import pull_back_all
 from peerupgrade.adapters.memory_store.state import Transaction
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import MemberChanged
-from peerupgrade.core.messages.replies import SeedsFound, Share
-from peerupgrade.lab.sim import redis_servers
-from peerupgrade.lab.sim.formats import programs, story
-from peerupgrade.lab.sim.machines.kernel import WorldConfig
-from peerupgrade.lab.sim.seed_plan import draw_plan
-from peerupgrade.lab.sim.seed_run import run_seed
+from peerupgrade.core.messages.replies import Batch, SeedsFound
 from tests.contract.stage import _for_a
+from tests.sim import redis_servers
+from tests.sim.formats import programs, story
+from tests.sim.machines.kernel import WorldConfig
+from tests.sim.seed_plan import draw_plan
+from tests.sim.seed_run import run_seed
 from tests.support.shims import shim_scripts
 from tests.support.values import replace
 
@@ -170,7 +170,7 @@ def _unordered(reply):
     """Return a reply without what depends on the order of a hash, which Redis does not promise."""
     if isinstance(reply, SeedsFound):
         return SeedsFound  # a sample of the members
-    if isinstance(reply, Share):
+    if isinstance(reply, Batch):
         return replace(reply, documents=dict(reply.documents))
     return reply
 

@@ -13,17 +13,17 @@ from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.core.messages.replies import (
     Attached,
     Audited,
+    Batch,
     Conflict,
     Done,
     Fenced,
     Fetched,
     Mismatch,
-    NoShare,
+    NoBatch,
     NothingToConvert,
     Refused,
     Resolved,
     Scanned,
-    Share,
     Stale,
     Unverified,
     Written,
@@ -47,7 +47,7 @@ from peerupgrade.core.messages.requests import (
     StoredDocument,
     Write,
 )
-from peerupgrade.core.model.collections import Losses
+from peerupgrade.core.model.collections import KEEP_TTL, AcceptedLoss
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import BackConversion, Downgrade, Probation
@@ -122,8 +122,8 @@ class Stage(base.Stage):
                 await raw.hset(keys.records("notes"), key, expired)
                 await raw.zadd(keys.data("notes")[2], {key: 1})
 
-    async def let_share_end(self, at_ms=1):
-        """As if whoever has a share had been silent for long, or had it until another time."""
+    async def let_batch_end(self, at_ms=1):
+        """As if whoever has a batch had been silent for long, or had it until another time."""
         for state in self.states():
             notes = state.collections["notes"]
             notes.checkpoint = replace(notes.checkpoint, until_ms=at_ms)
@@ -140,9 +140,9 @@ def _no_time(record):
 
 
 def _comparable(value):
-    if isinstance(value, NoShare):
+    if isinstance(value, NoBatch):
         return replace(value, wait_ms=round(value.wait_ms / 1000))
-    if isinstance(value, Share | Scanned):
+    if isinstance(value, Batch | Scanned):
         return replace(value, documents=tuple(sorted(value.documents, key=lambda pair: pair[0])))
     return value
 
@@ -155,10 +155,10 @@ async def stage(place, name):
 
 
 async def convert(
-    stage, kind, *done, share_start="", share_end="", node_id="a", target="2.0", **stale
+    stage, kind, *done, batch_start="", batch_end="", node_id="a", target="2.0", **stale
 ):
-    share = Convert(origin(stage, node_id, **stale), "notes", target, share_start, share_end, done)
-    return await told(stage, share, kind)
+    batch = Convert(origin(stage, node_id, **stale), "notes", target, batch_start, batch_end, done)
+    return await told(stage, batch, kind)
 
 
 async def raised(stage):
@@ -326,7 +326,7 @@ class TestConvert:
         await convert(stage, NothingToConvert)
         settled = stage.state.record.raised_revision
         await stage.call(commit(stage, settled_revision=settled))
-        await convert(stage, Share)
+        await convert(stage, Batch)
         await stage.call(commit(stage, data=V2))
         await convert(stage, NothingToConvert)
 
@@ -342,7 +342,7 @@ class TestConvert:
         await convert(stage, NothingToConvert)
         await told(stage, ReleaseHold("ann", kind="pause"), Done)
         await told(stage, ReleaseHold("ann", kind="pause"), Refused, "no_pause")
-        await convert(stage, Share)
+        await convert(stage, Batch)
         await stage.change_identity()
         await convert(stage, NothingToConvert)
 
@@ -350,17 +350,17 @@ class TestConvert:
     async def test_writes_each_record_once_and_keeps_its_stamp(self, stage):
         await stage.write(put("k", ttl_ms=HOUR_MS), put("l"))
         await raised(stage)
-        share = await convert(stage, Share)
-        assert (share.start, share.end, len(share.documents)) == ("0", "0", 2)
-        work = [done(record, key) for key, record in share.documents]
-        assert await convert(stage, NoShare, *work, share_start="0", share_end="0") == NoShare(
+        batch = await convert(stage, Batch)
+        assert (batch.start, batch.end, len(batch.documents)) == ("0", "0", 2)
+        work = [done(record, key) for key, record in batch.documents]
+        assert await convert(stage, NoBatch, *work, batch_start="0", batch_end="0") == NoBatch(
             "done"
         )
         assert counts(stage) == {"2.0": 2}
         (record,) = (await stage.call(Fetch("notes", ("l",)))).documents
         assert record == StoredDocument("2.0", 2, b"new")
-        again = [done(record, key, b"newer") for key, record in share.documents]
-        await convert(stage, NoShare, *again)
+        again = [done(record, key, b"newer") for key, record in batch.documents]
+        await convert(stage, NoBatch, *again)
         assert (await stage.call(Fetch("notes", ("l",)))).documents == (record,)
         assert stage.state.collections["notes"].checkpoint.converted == 2
 
@@ -368,36 +368,36 @@ class TestConvert:
     async def test_never_overwrites_newer_writes(self, stage):
         await stage.write(put("k"), put("l"))
         await raised(stage)
-        share = await convert(stage, Share)
+        batch = await convert(stage, Batch)
         await stage.write(put("k", b"mine", "2.0"), Delete("l"))
-        work = [done(record, key) for key, record in share.documents]
-        await convert(stage, NoShare, *work, share_start="0", share_end="0")
+        work = [done(record, key) for key, record in batch.documents]
+        await convert(stage, NoBatch, *work, batch_start="0", batch_end="0")
         fetched = await stage.call(Fetch("notes", ("k", "l")))
         assert [one and one.payload for one in fetched.documents] == [b"mine", None]
 
     @pytest.mark.asyncio
-    async def test_a_share_ends_in_time_after_the_clock_was_set_back(self, stage):
+    async def test_a_batch_ends_in_time_after_the_clock_was_set_back(self, stage):
         await stage.write(put("k"))
         await stage.call(admit("b", "b1", installed=V2))
         await raised(stage)
-        await convert(stage, Share)
-        await stage.let_share_end(at_ms=clock_ms() + 3_600_000)
-        assert (await convert(stage, NoShare, node_id="b")).wait_ms <= 3000
+        await convert(stage, Batch)
+        await stage.let_batch_end(at_ms=clock_ms() + 3_600_000)
+        assert (await convert(stage, NoBatch, node_id="b")).wait_ms <= 3000
 
     @pytest.mark.asyncio
     async def test_one_converter_at_a_time(self, stage):
         await stage.write(put("k"), put("l"))
         await stage.call(admit("b", "b1", installed=V2))
         await raised(stage)
-        share = await convert(stage, Share)
-        taken = await convert(stage, NoShare, node_id="b")
+        batch = await convert(stage, Batch)
+        taken = await convert(stage, NoBatch, node_id="b")
         assert taken.reason == "taken"
         assert 0 < taken.wait_ms <= 3000
-        await stage.let_share_end()
-        await convert(stage, Share, node_id="b")
-        late = [done(record, key) for key, record in share.documents]
+        await stage.let_batch_end()
+        await convert(stage, Batch, node_id="b")
+        late = [done(record, key) for key, record in batch.documents]
         await convert(
-            stage, NoShare, *late, share_start="0", share_end="0"
+            stage, NoBatch, *late, batch_start="0", batch_end="0"
         )  # what it has done counts
         assert counts(stage) == {"2.0": 2}
         assert stage.state.collections["notes"].checkpoint.converter == "b"
@@ -406,9 +406,9 @@ class TestConvert:
     async def test_parks_records_that_fail(self, stage, monkeypatch):
         await stage.write(put("k"), put("l"), put("m"))
         await raised(stage)
-        share = await convert(stage, Share)
-        work = [done(record, key, error="why") for key, record in share.documents]
-        assert await convert(stage, NoShare, *work, share_start="0", share_end="0") == NoShare(
+        batch = await convert(stage, Batch)
+        work = [done(record, key, error="why") for key, record in batch.documents]
+        assert await convert(stage, NoBatch, *work, batch_start="0", batch_end="0") == NoBatch(
             "done"
         )
         assert set(stage.state.collections["notes"].parked) == {"k", "l", "m"}
@@ -417,10 +417,10 @@ class TestConvert:
         assert await stage.call(Resolve("notes", "m", "skip", "ann")) == Resolved(1)
         assert await stage.call(Resolve("notes", "m", "skip", "ann")) == Resolved(0)
         await told(stage, Resolve("notes", "", "retry", "ann"), Resolved)
-        again = await convert(stage, Share)
+        again = await convert(stage, Batch)
         assert [key for key, _ in again.documents] == ["l"]
         work = [done(record, key, error="why") for key, record in again.documents]
-        await convert(stage, NoShare, *work)
+        await convert(stage, NoBatch, *work)
         await told(stage, Resolve("notes", "l", "delete", "ann"), Resolved)
         assert counts(stage) == {"2.0": 1}
         assert list(stage.state.collections["notes"].skipped) == ["m"]
@@ -432,7 +432,7 @@ class TestConvert:
         await raised(stage)
         notes = stage.state.collections["notes"]
         work = [done(one, key, error="why") for key, one in notes.documents.items()]
-        assert await convert(stage, NoShare, *work) == NoShare("full")
+        assert await convert(stage, NoBatch, *work) == NoBatch("full")
         assert len(notes.parked) == converting.PARKED_MAX
 
     @pytest.mark.asyncio
@@ -443,13 +443,13 @@ class TestConvert:
             state.collections["notes"].count("1.0", 5)
         if not isinstance(stage.side, MemorySide):
             await stage.side.raw.hset(stage.side.keys.data("notes")[1], "count 1.0", "5")
-        share = await convert(stage, Share)
-        assert share.documents == ()
-        await convert(stage, NoShare, share_start=share.start, share_end=share.end)
+        batch = await convert(stage, Batch)
+        assert batch.documents == ()
+        await convert(stage, NoBatch, batch_start=batch.start, batch_end=batch.end)
         assert counts(stage) == {"2.0": 1}
 
     @pytest.mark.asyncio
-    async def test_an_unfinished_share_is_given_again(self, stage):
+    async def test_an_unfinished_batch_is_given_again(self, stage):
         number = 1500  # so many that no server gives them all at once
         await stage.write(*(put(f"k{n}") for n in range(number)))
         await raised(stage)
@@ -458,15 +458,15 @@ class TestConvert:
         first = await store.call(ask)
         assert 0 < len(first.documents) < number
         assert await store.call(ask) == first
-        rounds, share, stopped_at = 0, first, first.start
-        while isinstance(share, Share):
-            assert share.start == stopped_at
-            work = tuple(done(record, key) for key, record in share.documents)
-            rounds, stopped_at = rounds + 1, share.end
-            share = await store.call(
-                replace(ask, share_start=share.start, share_end=share.end, results=work)
+        rounds, batch, stopped_at = 0, first, first.start
+        while isinstance(batch, Batch):
+            assert batch.start == stopped_at
+            work = tuple(done(record, key) for key, record in batch.documents)
+            rounds, stopped_at = rounds + 1, batch.end
+            batch = await store.call(
+                replace(ask, batch_start=batch.start, batch_end=batch.end, results=work)
             )
-        assert share == NoShare("done")
+        assert batch == NoBatch("done")
         assert rounds > 5
         view = (await store.call(ReadSnapshot())).snapshot.collections["notes"]
         assert (view.counts, view.converted) == ({"2.0": number}, number)
@@ -475,19 +475,19 @@ class TestConvert:
     async def test_the_cursor_of_another_server_process_is_not_used(self, stage):
         await stage.write(put("k"))
         await raised(stage)
-        first = await convert(stage, Share)
+        first = await convert(stage, Batch)
         for state in stage.states():
             notes = state.collections["notes"]
             notes.checkpoint = replace(notes.checkpoint, identity=base.GONE, cursor="7")
         if not isinstance(stage.side, MemorySide):
             about = stage.side.keys.data("notes")[1]
             await stage.side.raw.hset(about, mapping={"identity": base.GONE, "cursor": "7"})
-        assert await convert(stage, Share) == first
+        assert await convert(stage, Batch) == first
 
     @pytest.mark.asyncio
     async def test_nothing_to_do_where_there_is_no_collection(self, stage):
         await raised(stage)
-        assert await convert(stage, NoShare) == NoShare("done")
+        assert await convert(stage, NoBatch) == NoBatch("done")
 
 
 class TestAudit:
@@ -575,7 +575,7 @@ class Sequence(sequences.Sequence):
 
     def __init__(self, stage, draw):
         super().__init__(stage, draw)
-        self.share = None
+        self.batch = None
 
     def origin(self):
         return origin(self.stage, self.draw(sequences.IDS), raised=self.draw(sequences.HITS))
@@ -592,19 +592,19 @@ class Sequence(sequences.Sequence):
         return Write(self.origin(), "notes", changes)
 
     async def convert(self):
-        share = self.share if self.draw(st.booleans()) else None
+        batch = self.batch if self.draw(st.booleans()) else None
         fails = self.draw(st.sampled_from(["", "", "why"]))
-        work = [done(one, key, error=fails) for key, one in share.documents] if share else []
+        work = [done(one, key, error=fails) for key, one in batch.documents] if batch else []
         request = Convert(
             self.origin(),
             "notes",
             "2.0",
-            share.start if share else "",
-            share.end if share else "",
+            batch.start if batch else "",
+            batch.end if batch else "",
             tuple(work),
         )
         reply = await self.stage.call(request)
-        self.share = reply if isinstance(reply, Share) else self.share
+        self.batch = reply if isinstance(reply, Batch) else self.batch
 
     async def raise_(self):
         record = self.state.record
@@ -646,16 +646,16 @@ def test_any_sequence_of_requests(place, data):
 async def test_records_are_converted_back_until_that_is_over_and_earlier_failures_are_void(stage):
     await stage.write(put("k"), put("l", ttl_ms=HOUR_MS))
     await raised(stage)
-    older = dict((await convert(stage, Share)).documents)
-    await convert(stage, NoShare, done(older["k"], "k", error="why"), done(older["l"], "l"))
+    older = dict((await convert(stage, Batch)).documents)
+    await convert(stage, NoBatch, done(older["k"], "k", error="why"), done(older["l"], "l"))
     asked = Downgrade(V1, "ann", "", 1, ("1.0", "2.0"), formats_enforced=True, converts_back=True)
     await told(stage, commit(stage, downgrade=asked), Done)
     back = {"downgrade": None, "downgrades": 1, "back_conversion": BackConversion(V2)}
     await told(stage, commit(stage, acting=V1, floor=V1, **back), Done)
     await convert(stage, NothingToConvert, target="1.0")
     await stage.call(commit(stage, settled_revision=stage.state.record.raised_revision))
-    ((key, newer),) = (await convert(stage, Share, target="1.0")).documents
-    await convert(stage, NoShare, done(newer, key), target="1.0")
+    ((key, newer),) = (await convert(stage, Batch, target="1.0")).documents
+    await convert(stage, NoBatch, done(newer, key), target="1.0")
     view = (await stage.call(ReadSnapshot())).snapshot.collections["notes"]
     assert (view.counts, view.parked, view.former) == ({"1.0": 2}, {}, {"1.0", "2.0"})
     await stage.call(commit(stage, back_conversion=BackConversion(V2, is_over=True)))
@@ -663,57 +663,41 @@ async def test_records_are_converted_back_until_that_is_over_and_earlier_failure
 
 
 @pytest.mark.asyncio
-async def test_lost_fields_are_counted_with_the_write_and_within_limits(stage):
-    def losses():
-        return stage.state.collections["notes"].losses
-
-    async def convert_one(key, *lost):
+async def test_a_loss_that_was_accepted_meanwhile_parks_nothing(stage):
+    async def park(key, accepted):
+        result = done(read[key], key, error="it would lose fax", lost=("fax",))
         await stage.call(
-            Convert(origin(stage), "notes", "2.0", results=(done(read[key], key, lost=lost),))
+            Convert(origin(stage), "notes", "2.0", results=(result,), accepted=accepted)
         )
         await stage.call(ReadSnapshot())
+        return {key: one.lost for key, one in stage.state.collections["notes"].parked.items()}
 
-    await stage.write(*map(put, "abcdef"))
+    await stage.write(*map(put, "ab"))
     await raised(stage)
-    read = dict((await convert(stage, Share)).documents)
-    await stage.write(put("a", format_="2.0"))
-    await convert_one("a", "overtaken")
-    await convert_one("b")
-    for _ in range(2):
-        await convert_one("c", "coupon")
-    assert losses() == Losses(0, 2, {"coupon": 1})
-    await convert_one("d", *(f"votes.{number}" for number in range(99)))
-    await convert_one("e", "coupon", "rare", *map(str, range(300)))
-    fields = losses().fields
-    assert (len(fields), fields["coupon"], fields["rare"]) == (201, 2, 1)
-    assert fields["votes.*"] == fields["(other fields)"] == 1
-    asked = Downgrade(V1, "ann", "", 1, ("1.0", "2.0"), formats_enforced=True, converts_back=True)
-    await told(stage, commit(stage, downgrade=asked), Done)
-    back = {"downgrade": None, "downgrades": 1, "back_conversion": BackConversion(V2)}
-    await told(stage, commit(stage, acting=V1, floor=V1, **back), Done)
-    await stage.call(commit(stage, settled_revision=stage.state.record.raised_revision))
-    await convert_one("f", "next")
-    assert losses() == Losses(1, 1, {"next": 1})
+    read = dict((await convert(stage, Batch)).documents)
+    assert await park("a", AcceptedLoss()) == {"a": ("fax",)}
+    accepted = AcceptedLoss(stage.state.record.acting_order, ("télex", "a/b"))
+    await stage.call(Resolve("notes", "", "accept", "ann", accepted=accepted))
+    assert (await convert(stage, Batch)).accepted == accepted
+    assert (await park("b", AcceptedLoss())).keys() == {"a"}
+    assert (await park("b", accepted)).keys() == {"a", "b"}
 
 
 @pytest.mark.asyncio
-async def test_the_lost_fields_of_all_records_in_one_batch_add_up(stage):
-    await stage.write(*map(put, "abc"))
-    await raised(stage)
-    read = dict((await convert(stage, Share)).documents)
-    lost = {"a": ("coupon",), "b": (), "c": ("coupon", "colour")}
-    results = tuple(done(read[key], key, lost=names) for key, names in lost.items())
-    await stage.call(Convert(origin(stage), "notes", "2.0", results=results))
-    await stage.call(ReadSnapshot())
-    assert stage.state.collections["notes"].losses == Losses(0, 3, {"coupon": 2, "colour": 1})
+async def test_a_write_that_keeps_the_expiry_needs_a_record(stage):
+    kept = Put("a", "1.0", b"kept", KEEP_TTL)
+    assert await stage.call(Write(origin(stage), "notes", (kept,))) == Mismatch(0, 0)
+    await stage.write(Put("a", "1.0", b"new", 60_000), kept)
+    assert stage.state.collections["notes"].documents["a"].expires_at_ms
+    assert await stage.call(Write(origin(stage), "notes", (Delete("a"), kept))) == Mismatch(1, 0)
 
 
 @pytest.mark.asyncio
 async def test_a_skipped_record_comes_back_unless_it_is_replaced_or_unreadable(stage):
     await stage.write(put("k", b"\n\0kept", ttl_ms=HOUR_MS), put("l"), put("m", format_="0.9"))
     await raised(stage)
-    read = dict((await convert(stage, Share)).documents)
-    await convert(stage, NoShare, *(done(one, key, error="why") for key, one in read.items()))
+    read = dict((await convert(stage, Batch)).documents)
+    await convert(stage, NoBatch, *(done(one, key, error="why") for key, one in read.items()))
     await stage.call(Resolve("notes", "", "skip", "ann"))
     await stage.write(put("l", format_="2.0"))
     restore = Resolve("notes", "", "restore", "ann", formats=("1.0", "2.0"))
@@ -728,24 +712,31 @@ async def test_a_skipped_record_comes_back_unless_it_is_replaced_or_unreadable(s
 
 
 @pytest.mark.asyncio
-async def test_a_second_skip_of_a_key_counts_the_value_that_it_overwrites(stage):
+async def test_a_second_skip_of_a_key_waits_until_the_first_is_deleted(stage):
     await stage.write(put("k"))
     await raised(stage)
-    read = dict((await convert(stage, Share)).documents)
-    await convert(stage, NoShare, done(read["k"], "k", error="why"))
+    read = dict((await convert(stage, Batch)).documents)
+    await convert(stage, NoBatch, done(read["k"], "k", error="why"))
     assert await stage.call(Resolve("notes", "k", "skip", "ann")) == Resolved(1)
     await stage.write(put("k", format_="2.0"))
     (again,) = (await stage.call(Fetch("notes", ("k",)))).documents
-    await convert(stage, NoShare, done(again, "k", error="why"))
-    assert await stage.call(Resolve("notes", "k", "skip", "ann")) == Resolved(1, replaced=1)
+    await convert(stage, NoBatch, done(again, "k", error="why"))
+    assert await stage.call(Resolve("notes", "k", "skip", "ann")) == Resolved(0, replaced=1)
+    skipped = Fetch("notes", ("k",), skipped=True)
+    assert (await stage.call(skipped)).documents == (read["k"],)
+    assert await stage.call(Resolve("notes", "k", "discard", "ann")) == Resolved(1)
+    assert await stage.call(Resolve("notes", "k", "skip", "ann")) == Resolved(1)
+    assert (await stage.call(skipped)).documents == (again,)
+    await stage.write(Delete("k"))
+    assert (await stage.call(skipped)).documents == (None,)
 
 
 @pytest.mark.asyncio
 async def test_a_skipped_record_expires_and_an_expired_successor_makes_room(stage):
     await stage.write(put("k", ttl_ms=HOUR_MS), put("l"))
     await raised(stage)
-    read = dict((await convert(stage, Share)).documents)
-    await convert(stage, NoShare, *(done(one, key, error="why") for key, one in read.items()))
+    read = dict((await convert(stage, Batch)).documents)
+    await convert(stage, NoBatch, *(done(one, key, error="why") for key, one in read.items()))
     await stage.call(Resolve("notes", "l", "skip", "ann"))
     await stage.write(put("l", format_="2.0", ttl_ms=HOUR_MS))
     await stage.let_records_expire()

@@ -23,6 +23,8 @@ from peerupgrade.adapters.memory_store import execute, execute_lock, snapshot
 from peerupgrade.adapters.wire import member_to_fields
 from peerupgrade.core.messages import requests as r
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, LockRequest, ReleaseLock
+from peerupgrade.core.model.collections import AcceptedLoss
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import PEP440
@@ -63,7 +65,7 @@ NOT_VARIED = {
     "Commit.clock_step_ms": "only a step of the clock shows it; see test_clock_steps.py",
     "Commit.raise_ahead": "only acknowledgements show it; see test_raise_ahead.py",
     **dict.fromkeys(
-        ("Scan.cursor", "Scan.count", "Convert.share_end", "Convert.count", "Audit.count"),
+        ("Scan.cursor", "Scan.count", "Convert.batch_end", "Convert.count", "Audit.count"),
         "each server divides a hash into pages in its own way",
     ),
 }
@@ -185,7 +187,15 @@ async def pause(stage, kind):
     return [full(kind, kind="pause")]
 
 
-@example(r.SetRollout, r.SetDowngrade, r.SetFreezes, r.SetBake, r.SetRepartition, r.SetHolds)
+@example(
+    r.SetRollout,
+    r.SetDowngrade,
+    r.SetFreezes,
+    r.SetBake,
+    r.SetRepartition,
+    r.SetHolds,
+    r.SetVanished,
+)
 async def command(stage, kind):
     return [full(kind, revision=stage.state.record.revision)]
 
@@ -258,7 +268,7 @@ async def migration_order(stage, kind):
 @example(r.Attach)
 async def wiped_store(stage, kind):
     young = {"created_at_ms": stage.state.record.created_at_ms}  # see `Stage.make_young`
-    record = full(ClusterRecord, scheme="semver", **young, **acting(V1))
+    record = full(ClusterRecord, scheme="semver", level=HIGHEST_LEVEL, **young, **acting(V1))
     await stage.flush()
     member = full(Member, lowest_level=0)
     return [full(kind, member=member, persisted_record=record, scheme="semver")]
@@ -287,13 +297,23 @@ def writer(stage):
 async def changes(stage, kind):
     await write_notes(stage)
     both = (full(r.Put, key="k", expect=1), full(r.Delete, key="l", expect=2))
-    return [full(kind, origin=writer(stage), collection="notes", changes=both, layout=0), SCAN]
+    author = r.Author("sweep", stage.state.record.epoch)
+    own = {"origin": writer(stage), "author": author, "layout": 0}
+    return [full(kind, collection="notes", changes=both, **own), SCAN]
+
+
+@example(r.Write)
+async def write_of_a_job(stage, kind):
+    request, _ = await changes(stage, kind)
+    await stage.call(r.OfferJobs("m1", stage.state.record.epoch, 1, {"sweep": ()}))
+    await stage.call(r.HoldJob("a", "g", "sweep", 0, HOUR_MS))
+    return [request, SCAN]
 
 
 @example(r.Fetch)
 async def documents(stage, kind):
     await write_notes(stage)
-    return [full(kind, collection="notes", keys=("k", "l"))]
+    return [full(kind, collection="notes", keys=("k", "l"), skipped=False)]
 
 
 @example(r.Convert)
@@ -305,7 +325,8 @@ async def conversions(stage, kind):
         full(r.Conversion, key="k", format="1.0", stamp=1, error=""),
         full(r.Conversion, key="l", format="1.0", stamp=2),
     )
-    request = full(kind, origin=writer(stage), collection="notes", results=results)
+    own = {"origin": writer(stage), "accepted": AcceptedLoss()}
+    request = full(kind, collection="notes", results=results, **own)
     rival = r.Convert(origin(stage, "b"), "notes", request.target, lease_ms=HOUR_MS)
     return [request, rival, r.Fetch("notes", ("k", "l"))]
 
@@ -313,7 +334,7 @@ async def conversions(stage, kind):
 @example(r.Convert)
 async def end_of_a_pass(stage, kind):
     request, *_ = await conversions(stage, kind)
-    return [replace(request, share_start="0", share_end="0")]
+    return [replace(request, batch_start="0", batch_end="0")]
 
 
 @example(r.Audit)
@@ -344,6 +365,12 @@ async def skipped_documents(stage, kind):
     (request,) = await parked_document(stage, kind)
     await stage.call(request)
     return [replace(request, action="restore", formats=("1.0",))]
+
+
+@example(r.Resolve)
+async def accepted_loss(stage, kind):
+    (request,) = await parked_document(stage, kind)
+    return [replace(request, action="accept")]
 
 
 @example(r.Fence)
@@ -393,6 +420,8 @@ def other_values(value):
             others = [b"x" + value]
         case (int(), int()):
             others = [value[::-1]]
+        case (int(number), str(text)):
+            others = [(number + 1, text)]
         case tuple() | dict():
             others = [type(value)()]
         case _:

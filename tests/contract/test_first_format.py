@@ -9,12 +9,15 @@ from contextlib import aclosing
 import pytest
 import pytest_asyncio
 
+from peerupgrade.adapters.disk import has_persisted_state, read_state
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.first_format import convert_first_format
-from peerupgrade.core.messages.requests import ReadRecord
+from peerupgrade.core.messages.requests import ReadRecord, ReadSnapshot
 from peerupgrade.errors import ServerRefusesError
 from tests.contract.stage import RedisSide
-from tests.releases.stored import restore
+from tests.releases.fill_states import CLUSTER
+from tests.releases.samples import restored, sample_of
+from tests.releases.stored import restore, restore_files
 from tests.support.releases import RELEASES
 from tests.support.shims import needs_identity
 
@@ -53,6 +56,38 @@ async def test_the_first_request_converts_it(side):
     assert str((await side.store.call(ReadRecord())).record.acting) == "2.0"
     assert await side.raw.hmget(about, "began_at_ms", "started_at_ms") == [None, began_at_ms]
     assert not await side.raw.exists(side.keys.data("never converted")[1])
+
+
+async def test_renamed_and_missing_fields_get_their_values(side):
+    await side.raw.hset(side.keys.record, "_doubted_at_ms", "77")
+    snapshot = (await side.store.call(ReadSnapshot())).snapshot
+    assert snapshot.unverified_since_ms == 77
+    assert snapshot.slots["b"].was_away
+    (hook,) = snapshot.steps.values()
+    assert 0 < hook.started_at_ms <= hook.saved_at_ms
+    assert snapshot.record.announced_steps == ((hook.phase, hook.version),)
+
+
+async def test_the_state_directory_of_a_node_in_its_turn_is_converted(tmp_path):
+    restore_files(sample_of("0.1.0", "states", "rolling_back"), tmp_path)
+    assert has_persisted_state(tmp_path / "a")
+    state = read_state(tmp_path / "a")
+    progress = state.turn_progress
+    assert (str(progress.before), str(progress.version), progress.state) == (
+        "2.0",
+        "1.5",
+        "running",
+    )
+
+
+async def test_an_abandoned_turn_stays_abandoned(tmp_path):
+    async with (
+        restored(sample_of("0.1.0", "states", "rollback_in_turn"), tmp_path) as url,
+        aclosing(RedisSide(url, CLUSTER)) as side,
+    ):
+        await side.start()
+        (turn,) = (await side.store.call(ReadRecord())).record.rollout.turns
+    assert turn.abandoned
 
 
 async def test_what_another_node_has_converted_meanwhile_is_left_alone(side):

@@ -273,3 +273,10 @@ async def test_the_store_notes_the_data_version_that_it_has_lost(stage):
     await stage.flush()
     await stage.call(attach(stage, memory=saved))
     assert stage.state.record.first_migrated_from is None
+
+
+async def test_a_before_hook_can_be_skipped_too(stage):
+    await migrating(stage)
+    await told(stage, replace(decide(stage, NoteState.FINISHED), version=V3, phase="before"), Done)
+    assert await hooks_read(stage) == [("before", V3)]
+    assert step(stage).finished

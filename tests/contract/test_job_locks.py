@@ -7,10 +7,18 @@ import pytest
 from peerupgrade.adapters.memory_store.job_locks import vacancies
 from peerupgrade.core.messages.broadcasts import JobsVacant
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, ReleaseLock
-from peerupgrade.core.messages.replies import Conflict, Fenced, JobsOffered, Unverified
-from peerupgrade.core.messages.requests import Claim, HoldJob, OfferJobs
+from peerupgrade.core.messages.replies import (
+    Conflict,
+    Fenced,
+    JobsOffered,
+    Stale,
+    Unverified,
+    Written,
+)
+from peerupgrade.core.messages.requests import Author, Claim, HoldJob, OfferJobs, Write
 from peerupgrade.core.model.record import epoch_by_clock
 from tests.contract.stage import HOUR_MS, MemorySide, attach, clock_ms, formed, told
+from tests.contract.test_data import origin, put
 from tests.support.values import replace
 
 pytestmark = pytest.mark.asyncio
@@ -136,3 +144,18 @@ async def test_a_restart_of_the_store_ends_the_offers(stage):
 async def test_a_node_of_another_generation_gets_no_job(stage):
     await offered(stage)
     await told(stage, replace(take(), generation="h"), Unverified)
+
+
+async def test_only_the_holder_of_its_lock_writes_for_a_job_or_a_hook(stage):
+    async def is_written(job, epoch):
+        write = Write(origin(stage), "notes", (put("k"),), author=Author(job, epoch))
+        reply = await stage.call(write)
+        assert isinstance(reply, Written) or reply == Stale("replaced")
+        return isinstance(reply, Written)
+
+    locks, masters = (await held(stage)).epoch, stage.state.record.epoch
+    assert [await is_written("sweep", one) for one in (masters, locks)] == [False, True]
+    for own in ("", "a job with blanks"):
+        assert [await is_written(own, one) for one in (masters - 1, masters)] == [False, True]
+    await same_lock(stage, until_ms=clock_ms() - 1000)
+    assert [await is_written("sweep", one) for one in (masters, locks)] == [True, False]

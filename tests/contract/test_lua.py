@@ -12,7 +12,7 @@ from peerupgrade.adapters.redis import data, first_format, gossip_key, lock, req
 from peerupgrade.adapters.redis.scripts import Script
 from tests.contract.lua_branches import SOURCES, with_notes
 from tests.contract.lua_mutants import MUTANTS, NOTICED_BY
-from tests.lab.sim.tags import tags
+from tests.simulated.tags import tags
 from tests.support.servers import SERVERS, server_id
 
 # A script begins with shared parts, and need not use all of their functions and variables.

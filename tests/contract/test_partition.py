@@ -14,13 +14,14 @@ from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.replies import (
     Audited,
+    Batch,
     Conflict,
     Done,
     Fenced,
     Imported,
+    Mismatch,
     NothingToConvert,
     Removed,
-    Share,
     Stale,
     Unmoved,
     Unverified,
@@ -29,6 +30,7 @@ from peerupgrade.core.messages.replies import (
 from peerupgrade.core.messages.requests import (
     Admit,
     Audit,
+    Author,
     Convert,
     Delete,
     Exclude,
@@ -210,7 +212,7 @@ async def test_records_are_converted_and_scanned_once_the_fence_says_that_all_ha
     convert = Convert(Origin("a", 4, "g", 9), "notes", "2.0")
     assert await partition.call(convert) == NothingToConvert()
     await partition.fence(SETTLED)
-    assert isinstance(await partition.call(convert), Share)
+    assert isinstance(await partition.call(convert), Batch)
     assert await partition.call(Audit("any", 3, "notes", "2.0", 100)) == Audited(False, 1)
     assert isinstance(await partition.call(Audit("any", 2, "notes", "2.0", 100)), Fenced)
 
@@ -289,11 +291,13 @@ class TestMove:
         assert await self.write(partition, *changes) == Unmoved(0)
         copies = ((1, b"x", late_ms), (2, b"x", 1), (3, b"x"), None)
         await self.copy(partition, **dict(zip(keys, copies, strict=True)))
-        await self.write(partition, *changes)
+        assert await self.write(partition, *changes) == Mismatch(1, 0)
+        assert await self.write(partition, changes[3]) == Mismatch(0, 0)
+        await self.write(partition, changes[0], changes[2])
         await self.fenced(partition, ENDED)
-        await self.write(partition, Put("new", "1.0", b"y", KEEP_TTL))
-        documents = (await partition.store.call(Fetch("notes", (*keys, "new")))).documents
-        assert [one.expires_at_ms for one in documents] == [late_ms, 0, 0, 0, 0]
+        assert await self.write(partition, Put("new", "1.0", b"y", KEEP_TTL)) == Mismatch(0, 0)
+        documents = (await partition.store.call(Fetch("notes", keys[::2]))).documents
+        assert [one.expires_at_ms for one in documents] == [late_ms, 0]
         assert {one.payload for one in documents} == {b"y"}
 
     async def test_expired_records_are_kept_until_the_end(self, partition):
@@ -322,3 +326,14 @@ class TestMove:
             NothingToConvert()
         )
         assert isinstance(await partition.call(Resolve("notes", "", "skip", "ann")), Conflict)
+
+
+async def test_a_job_or_hook_cannot_write_after_its_successor(partition):
+    async def write(job, epoch):
+        origin, author = Origin("a", 4, "g", 5), Author(job, epoch)
+        return await partition.call(Write(origin, "notes", (Put("k", "1.0", b"x"),), 0, author))
+
+    await partition.fence(writer="a", incarnation=4)
+    for job, epoch in (("sweep", 2), ("sweep", 7), ("sweep", 7), ("dust", 2), ("", 3), ("", 4)):
+        assert isinstance(await write(job, epoch), Written)
+    assert await write("sweep", 6) == await write("", 2) == Stale("replaced")

@@ -99,6 +99,7 @@ _RULES: Mapping[type[requests.ServerRequest], Callable[[Transaction, Any], Reply
     requests.SetDowngrade: write_command,
     requests.SetFreezes: write_command,
     requests.SetBake: write_command,
+    requests.SetVanished: write_command,
     requests.SetRepartition: write_command,
     requests.SetHolds: write_command,
     requests.TakeSlot: take_slot,

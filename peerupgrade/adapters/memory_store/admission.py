@@ -29,7 +29,6 @@ from peerupgrade.core.messages.requests import (
     Report,
 )
 from peerupgrade.core.model.history import HistoryKind
-from peerupgrade.core.model.levels import level_with
 from peerupgrade.core.model.member import (
     Crash,
     Member,
@@ -87,7 +86,6 @@ def init(tx: Transaction, request: Init) -> Reply:
             hold_list=record.hold_list if record is not None else None,
             identity=tx.identity,
             scheme=request.scheme,
-            level=level_with(request.partitions),
             partitions=request.partitions,
         )
         # The store may have been wiped: nodes with persisted state attach in the quarantine.

@@ -1,12 +1,12 @@
 """Requests to convert shared data to the formats of the acting version.
 
-Theory of operation: a converter takes a share of a collection (some documents in older formats),
+Theory of operation: a converter takes a batch of a collection (some documents in older formats),
 converts them outside the store, and returns them with its next request. A document is written only
 if it still has the format and stamp (a number that changes with each write) with which it was read
 (R28). So each document is converted exactly once, and concurrent writes of the application are
 kept.
 
-The saved position of the conversion advances in the transaction that writes a share, so it is never
+The saved position of the conversion advances in the transaction that writes a batch, so it is never
 ahead of the work. That position only says where to continue. Whether everything is converted is
 known from the counters, which every write maintains, and from a final scan by the master, the
 audit.
@@ -26,16 +26,15 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.memory_store.documents import is_expired, purge, read_page, stale_reply
 from peerupgrade.adapters.memory_store.state import Checkpoint, CollectionState, Pass, Transaction
-from peerupgrade.core.data.lost_fields import listed_name
 from peerupgrade.core.messages.replies import (
     Audited,
+    Batch,
     Conflict,
     Fenced,
-    NoShare,
+    NoBatch,
     NothingToConvert,
     Reply,
     Resolved,
-    Share,
     Unverified,
 )
 from peerupgrade.core.messages.requests import (
@@ -46,7 +45,7 @@ from peerupgrade.core.messages.requests import (
     Resolve,
     StoredDocument,
 )
-from peerupgrade.core.model.collections import Losses, Parked
+from peerupgrade.core.model.collections import AcceptedLoss, Parked
 from peerupgrade.core.model.history import HistoryKind
 
 PARKED_MAX = 1000  # more failures mean that the codec is broken, not the documents
@@ -64,16 +63,17 @@ def convert(tx: Transaction, request: Convert) -> Reply:
         return NothingToConvert()
     collection = tx.state.collections.get(request.collection)
     if collection is None:
-        return NoShare("done")
+        return NoBatch("done")
     purge(tx, collection)
     # A failure says nothing about the conversion in the other direction.
     if collection.checkpoint and collection.checkpoint.raised_revision != record.raised_revision:
         collection.parked.clear()  # mutant: R89 parked
     checkpoint = _checkpoint(tx, collection.checkpoint, record.raised_revision)
-    converted = sum(
-        _write_converted(tx, collection, request.target, result) for result in request.results
-    )
-    # The clock may have been set back since another node got its share (R95).
+    # An operator may have accepted a loss since the batch was read. The next pass finds those.
+    is_current = request.accepted == collection.accepted
+    results = [result for result in request.results if is_current or not result.lost]
+    converted = sum(_write_converted(tx, collection, request.target, result) for result in results)
+    # The clock may have been set back since another node got its batch (R95).
     until_ms = min(checkpoint.until_ms, tx.now_ms + request.lease_ms)  # mutant: R95 converter
     checkpoint = collection.checkpoint = replace(
         checkpoint, converted=checkpoint.converted + converted, until_ms=until_ms
@@ -81,15 +81,15 @@ def convert(tx: Transaction, request: Convert) -> Reply:
     origin = request.origin
     mine = checkpoint.converter == origin.id and checkpoint.incarnation == origin.incarnation
     if not mine and tx.now_ms < checkpoint.until_ms:
-        return NoShare("taken", checkpoint.until_ms - tx.now_ms)
-    if not all(_is_processed(collection, result) for result in request.results):
-        return NoShare("full")
-    if request.share_start == checkpoint.cursor:
+        return NoBatch("taken", checkpoint.until_ms - tx.now_ms)
+    if not all(_is_processed(collection, result) for result in results):
+        return NoBatch("full")
+    if request.batch_start == checkpoint.cursor:
         checkpoint = collection.checkpoint = _advanced(collection, checkpoint, request)
     older = sum(_older_counts(collection, request.target).values())
     if older <= len(collection.parked):
-        return NoShare("done")
-    return _next_share(tx, collection, checkpoint, request)
+        return NoBatch("done")
+    return _next_batch(tx, collection, checkpoint, request)
 
 
 def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int) -> Checkpoint:
@@ -131,26 +131,13 @@ def _write_converted(
         return False
     if result.error:
         if len(collection.parked) < PARKED_MAX:
-            collection.parked[result.key] = Parked(result.format, result.error, tx.now_ms)
+            collection.parked[result.key] = Parked(
+                result.format, result.error, tx.now_ms, result.lost
+            )
         return False
     collection.store(result.key, replace(document, format=target, payload=result.payload))
     collection.former |= {result.format}
-    if result.lost is not None:
-        assert tx.state.record is not None
-        collection.losses = _with_loss(collection.losses, tx.state.record.downgrades, result.lost)
     return True
-
-
-def _with_loss(losses: Losses, downgrade: int, lost: tuple[str, ...]) -> Losses:
-    """Count one more document that was converted back. Each downgrade starts the count over."""
-    if losses.downgrade != downgrade:
-        losses = Losses(downgrade)
-    fields, counted = dict(losses.fields), set[str]()
-    for field in lost:
-        if (name := listed_name(field, fields)) not in counted:
-            counted.add(name)
-            fields[name] = fields.get(name, 0) + 1
-    return Losses(downgrade, losses.compared + 1, fields)
 
 
 def _is_processed(collection: CollectionState, result: Conversion) -> bool:
@@ -173,8 +160,8 @@ def _advanced(collection: CollectionState, checkpoint: Checkpoint, request: Conv
     has found nothing to convert, the collection's counts of documents in older formats are
     corrected, so that they include only the documents whose conversion has failed.
     """
-    if request.share_end != "0":
-        return replace(checkpoint, cursor=request.share_end)
+    if request.batch_end != "0":
+        return replace(checkpoint, cursor=request.batch_end)
     if not checkpoint.older:  # a complete pass has found no older document
         for format_ in _older_counts(collection, request.target):
             real = sum(parked.format == format_ for parked in collection.parked.values())
@@ -186,12 +173,12 @@ def _older_counts(collection: CollectionState, target: str) -> dict[str, int]:
     return {format_: n for format_, n in collection.counts.items() if format_ != target}
 
 
-def _next_share(
+def _next_batch(
     tx: Transaction, collection: CollectionState, checkpoint: Checkpoint, request: Convert
-) -> Share:
+) -> Batch:
     """Return the next batch of documents to convert, and reserve it for the requesting node."""
     next_cursor, page = read_page(collection, checkpoint.cursor, request.count)
-    share = tuple(
+    batch = tuple(
         (key, document)
         for key, document in page
         if document.format != request.target
@@ -201,12 +188,12 @@ def _next_share(
     # The cursor stays until the batch is written, or a converter that dies would leave a gap.
     collection.checkpoint = replace(  # mutant: R28c
         checkpoint,
-        older=checkpoint.older or bool(share),
+        older=checkpoint.older or bool(batch),
         converter=request.origin.id,
         incarnation=request.origin.incarnation,
         until_ms=tx.now_ms + request.lease_ms,
     )
-    return Share(checkpoint.cursor, next_cursor, share)
+    return Batch(checkpoint.cursor, next_cursor, batch, collection.accepted)
 
 
 def audit(tx: Transaction, request: Audit) -> Reply:
@@ -256,28 +243,48 @@ def resolve(tx: Transaction, request: Resolve) -> Reply:
     if request.action == "restore":
         # The master has checked the formats for a downgrade, or is about to (R8).
         return Conflict(tx.view) if record.downgrade else _restore(tx, collection, request)
+    if request.action == "accept":
+        collection.accepted = request.accepted if request.accepted.fields else AcceptedLoss()
+        if fields := ", ".join(request.accepted.fields):
+            what = f"{request.collection}: {fields}"
+            tx.add_history(HistoryKind.LOSS_ACCEPTED, request.by, what, record)
+        return Resolved(0)
+    among = collection.skipped if request.action == "discard" else collection.parked
     # If the operator has named a key, the other documents must not be skipped or deleted.
-    keys = [key for key in collection.parked if request.key in ("", key)]  # mutant: parked key
-    overwritten = 0
+    keys = [key for key in among if request.key in ("", key)]  # mutant: parked key
+    occupied = 0
     for key in keys:
-        if request.action == "retry":
-            del collection.parked[key]
-            continue
-        stored = collection.drop(key)
-        if request.action == "skip" and stored is not None:
-            overwritten += key in collection.skipped
-            # A skipped document is only set aside, so that the operator can restore it.
+        if request.action in ("retry", "discard"):
+            del among[key]
+        elif request.action != "skip":
+            collection.drop(key)
+        elif (earlier := collection.skipped.get(key)) and not is_expired(tx, earlier):
+            occupied += 1
+        # A skipped document is only set aside, so that the operator can restore it.
+        elif stored := collection.drop(key):
             collection.skipped[key] = stored  # mutant: parked kept
-    count = len(keys) + request.done
-    if count:
-        what = f"{request.collection}/{request.key or f'{count} records'}"
-        tx.add_history(f"{HistoryKind.PARKED} {request.action}", request.by, what, record)
-    return Resolved(count, overwritten)
+    return Resolved(_conclude(tx, request, len(keys) - occupied), occupied)
+
+
+def _conclude(tx: Transaction, request: Resolve, here: int) -> int:
+    """Note a decision in the history, and return its number of documents in all partitions."""
+    record, count = tx.state.record, here + request.done
+    assert record is not None
+    kind = f"{HistoryKind.PARKED} {request.action}"
+    what = f"{request.collection}/{request.key or f'{count} records'}"
+    if count and request.is_final and request.action in ("retry", "restore"):
+        revision = record.revision + 1
+        tx.write(
+            replace(record, revision=revision, retried_revision=revision), kind, request.by, what
+        )
+    elif count:
+        tx.add_history(kind, request.by, what, record)
+    return count
 
 
 def _restore(tx: Transaction, collection: CollectionState, request: Resolve) -> Resolved:
     """Bring skipped documents back as they were. Those that have expired meanwhile are deleted."""
-    count, replaced, unreadable = request.done, 0, 0
+    count, replaced, unreadable = 0, 0, 0
     for key in [key for key in collection.skipped if request.key in ("", key)]:
         skipped, present = collection.skipped[key], collection.documents.get(key)
         if is_expired(tx, skipped):
@@ -289,10 +296,7 @@ def _restore(tx: Transaction, collection: CollectionState, request: Resolve) -> 
         else:
             collection.store(key, collection.skipped.pop(key))
             count += 1
-    if count:
-        what = f"{request.collection}/{request.key or f'{count} records'}"
-        tx.add_history(f"{HistoryKind.PARKED} restore", request.by, what, tx.state.record)
-    return Resolved(count, replaced, unreadable)
+    return Resolved(_conclude(tx, request, count), replaced, unreadable)
 
 
 def _drop(tx: Transaction, collection: CollectionState, request: Resolve) -> int:

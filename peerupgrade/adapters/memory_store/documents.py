@@ -36,6 +36,7 @@ from peerupgrade.core.messages.replies import (
     Written,
 )
 from peerupgrade.core.messages.requests import (
+    Author,
     Delete,
     Fetch,
     Origin,
@@ -69,6 +70,23 @@ def stale_reply(tx: Transaction, origin: Origin) -> Stale | None:
     return None
 
 
+def _is_replaced(tx: Transaction, author: Author) -> bool:
+    """True if a job or hook no longer holds the lock that gave it its epoch.
+
+    A partition does not know the locks, so it keeps the highest epoch with which a job has written.
+    """
+    state = tx.state
+    assert state.record is not None
+    if state.writers is None:
+        lock = state.job_locks.get(author.job)
+        holder = lock if lock is not None and tx.now_ms < lock.until_ms else state.record
+        return author.epoch != holder.epoch
+    if not author.job:
+        return author.epoch < state.record.epoch
+    state.job_epochs[author.job] = max(author.epoch, state.job_epochs.get(author.job, 0))
+    return author.epoch < state.job_epochs[author.job]
+
+
 def is_expired(tx: Transaction, document: StoredDocument) -> bool:
     """True if a document of shared data has an expiry time that the store's clock has reached."""
     return 0 < document.expires_at_ms <= tx.now_ms
@@ -99,11 +117,15 @@ def write(tx: Transaction, request: Write) -> Reply:
     # The key may belong to another partition by now, so nobody would read this write (R39).
     if tx.layout != request.layout:  # mutant: R39 layout
         return Stale("layout")
+    # A job that was frozen would otherwise overwrite what its successor has written (R72).
+    if request.author is not None and _is_replaced(tx, request.author):
+        return Stale("replaced")
     # Once a downgrade has checked the formats, no document in a newer format may appear.
     if _writes_forbidden_format(tx, request):  # mutant: R8d
         return Stale("acting")
     collection = tx.state.collections.get(request.collection, CollectionState())
     purge(tx, collection, max(PURGED_MAX, 2 * len(request.changes)))  # more than it adds
+    exists: dict[str, bool] = {}  # after the earlier changes of this request
     for index, change in enumerate(request.changes):
         known = collection.documents.get(change.key)
         # The document may still be on its former server, so it must not count as absent (R39).
@@ -113,6 +135,11 @@ def write(tx: Transaction, request: Write) -> Reply:
         stamp = known.stamp if known is not None and not is_expired(tx, known) else 0
         if change.expect not in (None, stamp):
             return Mismatch(index, stamp)
+        # Without a document there is no expiry to keep, and the new one would be permanent.
+        keeps_ttl = isinstance(change, Put) and change.ttl_ms == KEEP_TTL
+        if keeps_ttl and not exists.get(change.key, stamp):
+            return Mismatch(index, 0)
+        exists[change.key] = isinstance(change, Put)
     written = Written(tuple(_change(tx, collection, change) for change in request.changes))
     if collection.last_stamp or collection.documents:
         tx.state.collections[request.collection] = collection
@@ -135,13 +162,15 @@ def _needs_predecessor(change: Put | Delete) -> bool:
 
 def _expiry_ms(tx: Transaction, put: Put, before: StoredDocument | None) -> int:
     if put.ttl_ms == KEEP_TTL:
-        return 0 if before is None or is_expired(tx, before) else before.expires_at_ms
+        assert before is not None
+        return before.expires_at_ms
     return tx.now_ms + put.ttl_ms if put.ttl_ms else 0
 
 
 def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) -> int:
     if isinstance(change, Delete):
         collection.drop(change.key)
+        collection.skipped.pop(change.key, None)  # or an operator could bring the document back
         # Without this marker, a late copy would bring the deleted document back (R39).
         if tx.receives_documents:  # mutant: R39 deleted
             collection.documents[change.key] = DELETED
@@ -156,7 +185,8 @@ def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) 
 def fetch(tx: Transaction, request: Fetch) -> Fetched:
     """Read documents by their keys, with None for each that is missing or has expired."""
     collection = tx.state.collections.get(request.collection, CollectionState())
-    documents = [collection.documents.get(key) for key in request.keys]
+    among = collection.skipped if request.skipped else collection.documents
+    documents = [among.get(key) for key in request.keys]
     expired = tuple(
         at for at, document in enumerate(documents) if document and is_expired(tx, document)
     )

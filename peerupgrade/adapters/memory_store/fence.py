@@ -44,7 +44,7 @@ def fence(tx: Transaction, request: Fence) -> Reply:
     # After a failover, the list of writers may have lost an exclusion, so it starts over (R38).
     # mutant: R38 forgets
     if state.writers is None or known is None or known.identity != tx.identity:
-        known, state.writers = None, {}
+        known, state.writers, state.job_epochs = None, {}, {}
     # A delayed request must not take the partition back to an earlier acting version.
     if known is None or _order(known) < _order(record):  # mutant: R38 late record
         known = state.record = replace(record, identity=tx.identity)

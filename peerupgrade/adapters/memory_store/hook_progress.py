@@ -24,14 +24,16 @@ def current_hooks(state: StoreState) -> dict[str, HookState]:
 
     Hooks below the data version run only on an order, but they can forbid a downgrade. The newest
     such version of each phase suffices, because a downgrade past an older one passes that one, too.
-    Only the core can tell whether a hook with a drain's name is a drain of an older release, so
+    Only the core can tell whether a hook that is named like a backlog wait is one, so
     such a hook is always returned, and hides no other.
     """
     record = state.record
     if not has_formed(record):
         return dict(state.steps)
     past = (
-        one for one in state.steps.values() if one.version < record.data and not one.may_be_drain
+        one
+        for one in state.steps.values()
+        if one.version < record.data and not one.may_be_backlog_wait
     )
     newest = dict(sorted((hook.phase, hook.version) for hook in past if hook.forbids_downgrade))
     return {
@@ -40,7 +42,7 @@ def current_hooks(state: StoreState) -> dict[str, HookState]:
         if hook.version >= record.data
         or hook.version == newest.get(hook.phase)
         or key in record.ordered_hooks
-        or (hook.may_be_drain and not hook.is_drain)
+        or (hook.may_be_backlog_wait and not hook.is_backlog_wait)
     }
 
 
@@ -114,6 +116,6 @@ def decide_migration(tx: Transaction, request: DecideMigration) -> Reply:
     tx.write(decided, request.kind, request.by, request.reason)
     if request.is_done:
         # Any checkpoint is dropped. One from a backup could say that a rollback is still safe.
-        done = HookState(HookPhase.MIGRATION, request.version, request.name, finished=True)
+        done = HookState(request.phase, request.version, request.name, finished=True)
         tx.state.steps[done.key] = done
     return Done(tx.view)

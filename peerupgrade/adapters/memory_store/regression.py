@@ -252,7 +252,7 @@ def _merge_record(tx: Transaction, persisted: ClusterRecord, node_id: str) -> No
 def _note_migrated(tx: Transaction, before: ClusterRecord, persisted: ClusterRecord) -> None:
     """Note the data version that the store has lost, so that no migration is repeated (R85).
 
-    The persisted record need not be ahead, because a node with an older release may have merged
+    The persisted record need not be ahead, because another node may have merged
     the same record without this note.
     """
     record = tx.state.record

@@ -69,7 +69,7 @@ def pull_back_notes(tx: Transaction) -> None:
 
 def _pull_back_quarantine(state: StoreState, now_ms: int) -> None:
     wait, id_ = state.quarantine_wait, state.quarantine_until_ms
-    if wait is None or wait.id != id_:  # an older release has begun it
+    if wait is None or wait.id != id_:  # it was stored without its length
         wait = QuarantineWait(id_, id_, max(0, id_ - state.unverified_since_ms))
     # If the clock was set back, upgrades would otherwise wait for the length of that step (R95).
     if wait.until_ms > now_ms + wait.length_ms:  # mutant: R95 quarantine

@@ -1,4 +1,4 @@
-"""Converts what peerupgrade 0.1.0 has stored in Redis; see `compat.first_format`."""
+"""Converts what peerupgrade 0.1.0 has stored in Redis; see `adapters/migrations/`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import logging
 
 import msgspec
 
-from peerupgrade.adapters.compat.first_format import convert_store
+from peerupgrade.adapters.migrations.first_format import convert_store
 from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.scripts import Script

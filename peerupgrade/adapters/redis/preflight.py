@@ -163,6 +163,12 @@ def _isolation(facts: ServerFacts, down_after_s: float) -> list[ServerProblem]:
     return [ServerProblem("warning", text, hint)]
 
 
+def evicts_data(maxmemory_bytes: int, policy: str) -> bool:
+    """True if a server with these settings can delete shared data when its memory is full."""
+    # No key with data expires, so the `volatile-*` policies lose none; see `_lock_eviction`.
+    return maxmemory_bytes > 0 and policy.partition("-")[0] not in ("", "noeviction", "volatile")
+
+
 def silent_losses(facts: ServerFacts, down_after_s: float = inf) -> list[ServerProblem]:
     """List the settings by which a server can lose shared data without reporting an error.
 
@@ -179,9 +185,7 @@ def silent_losses(facts: ServerFacts, down_after_s: float = inf) -> list[ServerP
                 "use 6.2.7 or newer",
             )
         )
-    # No key with data expires, so the `volatile-*` policies lose none; see `_lock_eviction`.
-    spares_data = facts.maxmemory_policy.partition("-")[0] in ("", "noeviction", "volatile")
-    if facts.maxmemory_bytes > 0 and not spares_data:
+    if evicts_data(facts.maxmemory_bytes, facts.maxmemory_policy):
         losses.append(
             ServerProblem(
                 "error",

@@ -10,7 +10,7 @@ from ssl import TLSVersion
 from typing import Literal
 from urllib.parse import SplitResult, quote, unquote
 
-from peerupgrade.base.reading.texts import warn_once
+from peerupgrade.base.reading.texts import check_visible, warn_once
 from peerupgrade.base.wording.secrecy import hides_variables
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import is_loopback, is_wildcard
@@ -127,6 +127,7 @@ def parse_store_url(url: str) -> StoreUrl:
         ConfigError: The URL has another form. The message never repeats parts of the URL that could
             be a misplaced password.
     """
+    check_visible("the store URL", url)
     scheme, separator, rest = url.strip().partition("://")
     scheme = scheme.lower().replace("valkey", "redis")
     if not separator or scheme not in _SCHEMES:

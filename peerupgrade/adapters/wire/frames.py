@@ -35,7 +35,7 @@ from peerupgrade.errors import FrameError, FrameFault
 
 VERSION = 1
 READABLE_BY = 1  # increase it only if older releases would misread new frames
-DATAGRAM_BYTES_MAX = 1_400  # fits an Ethernet frame; older releases fill their datagrams up to it
+DATAGRAM_BYTES_MAX = 1_400  # fits an Ethernet frame
 # Tunnels such as Tailscale carry 1,280 bytes, the minimum of IPv6, of which headers take 48.
 DATAGRAM_BYTES_USUAL = 1_232
 _LARGE_HEARTBEAT_BYTES = 1_000

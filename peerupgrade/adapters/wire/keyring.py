@@ -13,6 +13,7 @@ import secrets
 from base64 import b64decode, b64encode
 from collections.abc import Iterable
 
+from peerupgrade.base.reading.texts import check_visible
 from peerupgrade.errors import ConfigError, FrameError, FrameFault
 
 KEY_BYTES = 32
@@ -56,6 +57,7 @@ class Key:
 
         The message does not repeat the text, because it may be a real key with a typo.
         """
+        check_visible("the key", text)
         try:
             secret = b64decode(text.strip(), validate=True)
         except (binascii.Error, ValueError):

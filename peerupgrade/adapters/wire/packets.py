@@ -171,7 +171,7 @@ _decode_beat = msgspec.msgpack.Decoder(_Beat).decode
 
 
 def _heartbeat_to_array(beat: Heartbeat) -> tuple[object, ...]:
-    array = (
+    return (
         beat.id,
         beat.incarnation,
         beat.number,
@@ -181,13 +181,13 @@ def _heartbeat_to_array(beat: Heartbeat) -> tuple[object, ...]:
         _CONDITION_NUMBERS[beat.condition],
         beat.operating,
         _MEMBERSHIP_NUMBERS[beat.membership],
+        beat.reported_by,
+        beat.zone,
+        beat.labels,
+        beat.is_closed,
+        beat.announced,
+        beat.lags,
     )
-    if beat.is_closed or beat.announced or beat.lags is not None:
-        later = (beat.is_closed, beat.announced, beat.lags)
-        return (*array, beat.reported_by, beat.zone, beat.labels, *later)
-    if beat.reported_by or beat.zone or beat.labels:
-        return (*array, beat.reported_by, beat.zone, beat.labels)
-    return array
 
 
 def _heartbeat_from_bytes(data: bytes) -> Heartbeat:
@@ -207,7 +207,7 @@ def _heartbeat_from_bytes(data: bytes) -> Heartbeat:
         beat.labels,
         beat.is_closed,
         beat.announced,
-        beat.lags,
+        bool(beat.lags),
     )
 
 
@@ -244,8 +244,7 @@ class _RecordEncoder:
         """Encode the fields of the cluster's state that differ from their defaults.
 
         The sort keys of PEP 440 versions are left out, because receivers can compute them. A large
-        result is compressed if every node's release of peerupgrade can decompress it (version 3 of
-        the protocol). Compression pays off during an upgrade, when the state has a similar entry
+        result is compressed. That pays off during an upgrade, when the state has a similar entry
         for each node that is down.
         """
         keyless = record.scheme == PEP440.text
@@ -255,7 +254,7 @@ class _RecordEncoder:
             if text != _PLAIN_RECORD[name] and not (keyless and name.endswith("_key"))
         }
         data = _encode(texts)
-        packs = record.level >= 3 and len(data) >= _PACKS_FROM_BYTES
+        packs = len(data) >= _PACKS_FROM_BYTES
         return Raw(_encode(zlib.compress(data)) if packs else data)
 
 

@@ -6,6 +6,7 @@ import sys
 import zlib
 from collections import Counter
 from pathlib import Path
+from random import Random
 
 import msgspec
 import pytest
@@ -85,16 +86,33 @@ GOLDEN = {
         "a161a67a6f6e652d3182a47261636ba27237a76772c3b6c39f65a2786c"
     ),
 }
-WRITTEN = {  # a hold has gained the field `release`, which older releases ignore
+WRITTEN = {  # holds and heartbeats have gained fields, which a reader may ignore
+    "Ping": (
+        "b701010091354d9f0196a16194a66330666665650c03cfffffffffffffffff07a162ab3132372e302e30"
+        "2e313a31929fa1610102a3312e30a130ae3132372e302e302e313a3739343600a000a0a080c200c29fa6"
+        "6e6f64652d62ce00011170cf0000010000000000a6322e30726331a4312e3130aa5b3a3a315d3a373934"
+        "3602a4312e313002a161a67a6f6e652d3182a47261636ba27237a76772c3b6c39f65a2786cc200c2"
+    ),
+    "PingRequest": (
+        "b70101007bf4cdc20297a16194a66330666665650c03cfffffffffffffffff07a162ab3132372e302e30"
+        "2e313a32ab3132372e302e302e313a31919fa1610102a3312e30a130ae3132372e302e302e313a373934"
+        "3600a000a0a080c200c2"
+    ),
     "Update": (
-        "b7010100ba51cf470495a16194a66330666665650c03cfffffffffffffffff88aa67656e65726174696f"
+        "b7010100d3dfe8ed0495a16194a66330666665650c03cfffffffffffffffff88aa67656e65726174696f"
         "6ea6633066666565a87265766973696f6ea23132a565706f6368a133a66d6173746572a161a661637469"
         "6e67a4312e3130a5666c6f6f72a3322e30a4686f6c64d94f7b226279223a22616e6e222c22726561736f"
         "6e223a226d6f6e74682d656e6420636c6f73696e67222c2261745f6d73223a312c22756e74696c5f6d73"
         "223a302c2272656c65617365223a6e756c6c7db0626f6f7473747261705f657870656374a133a66e6f64"
-        "652d7a919ca66e6f64652d62ce00011170cf0000010000000000a6322e30726331a4312e3130aa5b3a3a"
+        "652d7a919fa66e6f64652d62ce00011170cf0000010000000000a6322e30726331a4312e3130aa5b3a3a"
         "315d3a3739343602a4312e313002a161a67a6f6e652d3182a47261636ba27237a76772c3b6c39f65a278"
-        "6c"
+        "6cc200c2"
+    ),
+    "Table": (
+        "b70101001fa40a840595a16194a66330666665650c03cfffffffffffffffffc0ab3132372e302e302e31"
+        "3a31929fa1610102a3312e30a130ae3132372e302e302e313a3739343600a000a0a080c200c29fa66e6f"
+        "64652d62ce00011170cf0000010000000000a6322e30726331a4312e3130aa5b3a3a315d3a3739343602"
+        "a4312e313002a161a67a6f6e652d3182a47261636ba27237a76772c3b6c39f65a2786cc200c2"
     ),
 }
 GOLDEN_SEALED_ACK = (
@@ -194,7 +212,7 @@ class TestDatagrams:
         assert frames.datagram(replace(TABLE, heartbeats=many(100))) is None
 
     def test_a_record_that_fits_no_datagram_needs_a_stream(self):
-        long = replace(RECORD, hold=Hold("ann", "why " * 500, 1))
+        long = replace(RECORD, hold=Hold("ann", Random(1).randbytes(2000).hex(), 1))
         frames = Frames("blue")
         packet = replace(SPREAD, record=long)
         assert frames.datagram(packet) is None
@@ -515,7 +533,7 @@ def test_all_fields_travel():
     assert list(field_names(Ping))[2:] == ["sequence", "target", "address", "news"]
     assert list(field_names(Digest)) == ["generation", "revision", "epoch", "table"]
     assert len(field_names(QUIET)) == 15
-    loud = replace(LOUD, is_closed=True, announced=3, lags=False)
+    loud = replace(LOUD, is_closed=True, announced=3, lags=True)
     packet = replace(ACK, news=(loud,))
     assert packet_from_bytes(packet_to_bytes(packet)) == packet
     assert all(getattr(loud, name) != getattr(QUIET, name) for name in field_names(QUIET))

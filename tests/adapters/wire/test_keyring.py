@@ -108,7 +108,7 @@ class TestFile:
         [
             (b"", "keyring: the keyring has 0 keys"),
             (b"secret-but-no-key", "keyring: this is not a key"),
-            (b"\xff\xfe", "is not a keyring: create one with"),
+            (b"\xff\xfe", "line 1 is not UTF-8; save it as UTF-8"),
             (b"#" * 20_000, "is not a keyring"),
             (
                 f"{KEY.to_text()}\n{KEY.to_text()}\n".encode(),

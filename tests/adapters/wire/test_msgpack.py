@@ -83,7 +83,7 @@ def test_a_document_with_an_extension(code):
 
 
 def test_the_checkpoint_of_a_hook():
-    (packed,) = json.loads(types.encode_json(Decimal("1.50"), keeps_types=True)).values()
+    (packed,) = json.loads(types.encode_json(Decimal("1.50"))).values()
     assert read(b64decode(packed)) == (107, "1.50")
 
 
@@ -98,6 +98,7 @@ def test_nothing_else_writes_msgpack():
     assert found == {
         "adapters/wire/fields.py": 1,
         "adapters/wire/packets.py": 1,
+        "runtime/collections/parts.py": 1,  # to notice a change; nothing is stored or sent
         "runtime/collections/types.py": 4,
         "runtime/forks/family.py": 2,  # for forks of the same process; nothing is stored or sent
     }, "read the new kind of value in this file, and then count its encoder here"

@@ -9,7 +9,7 @@ from peerupgrade.adapters.wire import RecordChange, record_to_fields
 from peerupgrade.adapters.wire.record_changes import mark_of, rollout_change, with_known
 from peerupgrade.core.messages.broadcasts import RecordChanged, StoreUnverified
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.lab.sim.seed_run import run_seed
+from tests.sim.seed_run import run_seed
 
 
 def change_of(before, after):

@@ -4,7 +4,7 @@
 --   DATA         hash: key -> document
 --   ABOUT        hash: last stamp, run id of the server that gave it, number of documents by format,
 --                checkpoint of the conversion, formats from which documents were converted,
---                fields that the latest conversion back has lost
+--                the loss that an operator has accepted
 --   EXPIRY       sorted set: keys that expire, by time
 --   PARKED       hash: key -> why the document could not be converted
 --   SKIPPED      hash: documents that an operator has set aside
@@ -125,3 +125,9 @@ local function stale(id, incarnation, generation, raised_revision, layout)
   end
 end
 
+-- True if a job, or with '' a hook, no longer holds the lock that gave it its epoch (R72).
+local function is_replaced(job, epoch)
+  local masters, locks = unpack(redis.call('HMGET', KEYS[1], 'epoch', '_job_locks'))
+  local lock = cjson.decode(locks or '{}')[job]
+  return epoch ~= (lock and now_ms < tonumber(lock.until_ms) and lock.epoch or masters)
+end

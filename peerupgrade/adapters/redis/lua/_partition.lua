@@ -17,3 +17,13 @@ local function is_fenced() -- luacheck: ignore 411
   -- luacheck: ignore 113 (only scripts that follow _prelude call this)
   return not record or tonumber(request.epoch) < tonumber(record.epoch)
 end
+
+-- A partition does not know the locks of jobs either, so it keeps the highest epoch with which each has written.
+local function is_replaced(job, epoch) -- luacheck: ignore 411
+  local field = job == '' and 'epoch' or '_job_epoch:' .. job
+  local highest = tonumber(redis.call('HGET', KEYS[1], field) or 0)
+  if job ~= '' and tonumber(epoch) > highest then
+    redis.call('HSET', KEYS[1], field, epoch)
+  end
+  return tonumber(epoch) < highest
+end

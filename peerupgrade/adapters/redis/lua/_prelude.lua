@@ -124,7 +124,7 @@ local function drop_routine_entry(newest)
     local entries = redis.call('XRANGE', HISTORY, from, '+', 'COUNT', 16)
     for _, entry in ipairs(entries) do
       from = entry[1]
-      if from == newest then -- an older release has trimmed the others away without counting them
+      if from == newest then -- the others were trimmed away without being counted
         return put({_routine_from = from, _routine_entries = '1'})
       elseif is_routine_entry(entry) then
         redis.call('XDEL', HISTORY, from)
@@ -435,7 +435,7 @@ local function quarantine_wait()
   if wait.id == id then
     return wait
   end
-  -- An older release has begun it.
+  -- It was stored without its length.
   return {id = id, until_ms = id, length_ms = text(math.max(0, id - (own._unverified_since_ms or 0)))}
 end
 

@@ -150,7 +150,7 @@ local function merge()
 end
 
 -- Notes the data version that the store has lost, so that no migration is repeated (R85). The persisted
--- record need not be ahead, because a node with an older release may have merged it without this note.
+-- record need not be ahead, because another node may have merged it without this note.
 local function note_migrated(before)
   local function raise_to(from, name)
     local key = from[name .. '_key'] or ''

@@ -1,5 +1,5 @@
 -- command: starts or changes a rollout, requests a downgrade or a repartition, changes the holds or the
--- freezes, or ends the bake time.
+-- freezes, or ends the bake time or the wait for a vanished member.
 --
 -- Refuses if the record has changed since the operator's decision (R2).
 if not record or record.identity ~= identity then
@@ -19,6 +19,7 @@ write({
   bake = request.bake,
   level_bake = request.level_bake,
   schema_bakes = request.schema_bakes,
+  vanished = request.vanished,
   repartition = request.repartition,
 }, request.kind, request.by, request.reason)
 return reply('done')

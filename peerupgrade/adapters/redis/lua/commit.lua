@@ -138,8 +138,7 @@ if request.clock_step_ms ~= '0' and own._stopped then -- the skipped time does n
   end
   put({_stopped = #nodes > 0 and cjson.encode(nodes) or '[]'})
 end
-local changes_known = is_known() and tonumber(record.level) >= 3 -- all nodes can read a difference
-local rollout = changes_known and request.rollout or nil
+local rollout = is_known() and request.rollout or nil
 is_routine = request.is_routine == '1'
 local message = write(new, request.kind, record.master, request.inputs, rollout)
 

@@ -1,10 +1,11 @@
--- convert: writes converted documents, advances the checkpoint and returns the next share (batch) to convert.
+-- convert: writes converted documents, advances the checkpoint and returns the next batch to convert.
 --
 -- Refuses a writer that is no longer a member, or whose acting version is outdated (R8). Does
 -- nothing until all members have settled, while the conversion is paused, and while the store is
 -- unverified (R13, R16). A document that has changed since it was read is not written (R28).
 -- KEYS: those of _prelude and _data. ARGV: from the fourth on, for each document: key, format and
--- stamp with which it was read, payload, error or '', and the JSON list of its lost fields or ''.
+-- stamp with which it was read, payload, error or '', and the JSON list of the fields that it
+-- would lose, or ''.
 local PARKED_MAX = 1000 -- more failures mean that the codec is broken
 local refused_as =
   stale(request.id, request.incarnation, request.generation, request.raised_revision)
@@ -13,13 +14,15 @@ if refused_as then
 end
 local settled = tonumber(record.settled_revision) >= tonumber(record.raised_revision)
 local converts_back = (record.back_conversion or '') ~= '' and not cjson.decode(record.back_conversion).is_over
-if not settled or record.acting == '' or (record.data_key == record.acting_key and not converts_back)
+local may_retry = tonumber(record.retried_revision or 0) > tonumber(record.raised_revision)
+  and (record.downgrade or '') == ''
+if not settled or record.acting == '' or (record.data_key == record.acting_key and not (converts_back or may_retry))
   or (record.pause or '') ~= '' or (record.repartition or '') ~= ''
   or record.identity ~= identity then
   return {'not_now'} -- a member may still need the old format (R13), or the data is in flux (R16, R39)
 end
 if redis.call('SISMEMBER', COLLECTIONS, request.collection) == 0 then
-  return {'no_share', 'done', 0}
+  return {'no_batch', 'done', 0}
 end
 purge()
 
@@ -42,51 +45,23 @@ local function save_checkpoint()
   set_fields(ABOUT, at)
 end
 
--- Counts the fields that converting one document back has lost, as in core/data/lost_fields.py.
-local NAMES_MAX, GROUPS_MAX = 50, 200
-local losses, listed = nil, 0
-local function count_lost(lost)
-  if not losses then
-    losses = cjson.decode(redis.call('HGET', ABOUT, 'losses') or '{}')
-    local downgrade = tonumber(record.downgrades)
-    if losses.downgrade ~= downgrade then
-      losses = {downgrade = downgrade, compared = 0, fields = {}}
-    end
-    for _ in pairs(losses.fields) do
-      listed = listed + 1
-    end
-  end
-  local fields, is_counted = losses.fields, {}
-  for _, name in ipairs(cjson.decode(lost)) do
-    if not fields[name] and listed >= NAMES_MAX then
-      name = string.gsub(name, '[.[].*', '.*', 1)
-      name = (fields[name] or listed < GROUPS_MAX) and name or '(other fields)'
-    end
-    if not is_counted[name] then
-      listed = listed + (fields[name] and 0 or 1)
-      fields[name], is_counted[name] = (fields[name] or 0) + 1, true
-    end
-  end
-  losses.compared = losses.compared + 1
-end
-
+-- An operator may have accepted a loss since the batch was read. The next pass finds those documents.
+local accepted = redis.call('HGET', ABOUT, 'accepted') or ''
+local is_current = accepted == request.accepted
 local full, converted = false, 0
 for i = 4, #ARGV, 6 do
-  local key, why = ARGV[i], ARGV[i + 4]
+  local key, why, lost = ARGV[i], ARGV[i + 4], ARGV[i + 5]
   local raw = redis.call('HGET', DATA, key)
-  if raw then
+  if raw and (is_current or lost == '') then
     local format, stamp, expires = parse(raw)
     if format == ARGV[i + 1] and stamp == ARGV[i + 2] then -- nobody has written it meanwhile (R28)
       if why == '' then
         store(key, request.target, stamp, expires, ARGV[i + 3])
         converted = converted + 1
         at['former ' .. format] = '1'
-        if ARGV[i + 5] ~= '' then
-          count_lost(ARGV[i + 5])
-        end
       elseif redis.call('HLEN', PARKED) < PARKED_MAX then
         redis.call('HSET', PARKED, key,
-          cjson.encode({format = format, error = why, at_ms = text(now_ms)}))
+          cjson.encode({format = format, error = why, at_ms = text(now_ms), lost = lost}))
       else
         full = full or redis.call('HEXISTS', PARKED, key) == 0
       end
@@ -94,15 +69,14 @@ for i = 4, #ARGV, 6 do
   end
 end
 at.converted = text(at.converted + converted)
-at.losses = losses and cjson.encode(losses)
 at.until_ms = text(math.min(at.until_ms, now_ms + request.lease_ms)) -- the clock may have been set back (R95)
 save_checkpoint()
 local mine = at.converter == request.id and at.incarnation == request.incarnation
 if not mine and now_ms < tonumber(at.until_ms) then
-  return {'no_share', 'taken', at.until_ms - now_ms}
+  return {'no_batch', 'taken', at.until_ms - now_ms}
 end
 if full then
-  return {'no_share', 'full', 0}
+  return {'no_batch', 'full', 0}
 end
 
 -- Corrects the counters after a complete pass without any older document.
@@ -117,8 +91,8 @@ local function recount()
   end
 end
 
-if request.share_start == at.cursor then -- otherwise another converter has taken over
-  at.cursor = request.share_end
+if request.batch_start == at.cursor then -- otherwise another converter has taken over
+  at.cursor = request.batch_end
   if at.cursor == '0' then
     if at.older == '' then
       recount()
@@ -129,10 +103,10 @@ if request.share_start == at.cursor then -- otherwise another converter has take
 end
 local _, older = older_counts(request.target)
 if older <= redis.call('HLEN', PARKED) then
-  return {'no_share', 'done', 0}
+  return {'no_batch', 'done', 0}
 end
 local page = redis.call('HSCAN', DATA, at.cursor, 'COUNT', request.count)
-local answer = {'share', at.cursor, page[1]}
+local answer = {'batch', at.cursor, page[1], accepted}
 for i = 1, #page[2], 2 do
   local key, raw = page[2][i], page[2][i + 1]
   local format, _, expires = parse(raw)
@@ -142,7 +116,7 @@ for i = 1, #page[2], 2 do
     answer[#answer + 1] = raw
   end
 end
-at.older = #answer > 3 and '1' or at.older
+at.older = #answer > 4 and '1' or at.older
 at.converter, at.incarnation = request.id, request.incarnation
 at.until_ms = text(now_ms + request.lease_ms)
 save_checkpoint()

@@ -1,6 +1,7 @@
 -- resolve: applies an operator's decision about documents that could not be converted: retry, skip
 -- or delete. With the action drop, it deletes a page of the documents in formats that no member reads.
--- With the action restore, it brings back skipped documents in certain formats whose keys are free.
+-- With the action restore, it brings back skipped documents in certain formats whose keys are free,
+-- and with discard it deletes skipped documents. With accept, it notes which fields may be lost.
 --
 -- Refuses while the store is unverified (R16), while data is moved (R39), and a restore while a
 -- downgrade awaits its decision (R8). KEYS: those of _prelude and _data.
@@ -40,19 +41,37 @@ if request.action == 'drop' then
   return reply('resolved', request.done)
 end
 
--- Returns the total number of documents, as text.
+if request.action == 'accept' then
+  local fields = table.concat(cjson.decode(request.accepted).fields, ', ')
+  if fields == '' then
+    redis.call('HDEL', ABOUT, 'accepted')
+  else
+    if redis.call('SISMEMBER', COLLECTIONS, request.collection) == 1 then
+      redis.call('HSET', ABOUT, 'accepted', request.accepted)
+    end
+    add_history('loss accepted', request.by, request.collection .. ': ' .. fields, record.acting)
+  end
+  return reply('resolved', '0')
+end
+
+-- Returns the total number of documents, as text. Documents that were put back need a conversion.
 local function note_in_history(here)
   local number = here + request.done
   if number > 0 then
     local what = request.key ~= '' and request.key or text(number) .. ' records'
     local inputs = request.collection .. '/' .. what
-    add_history('parked: ' .. request.action, request.by, inputs, record.acting)
+    local kind, revision = 'parked: ' .. request.action, text(record.revision + 1)
+    if request.is_final == '1' and (request.action == 'retry' or request.action == 'restore') then
+      write({revision = revision, retried_revision = revision}, kind, request.by, inputs)
+    else
+      add_history(kind, request.by, inputs, record.acting)
+    end
   end
   return text(number)
 end
 
-local keys = {}
-for _, key in ipairs(redis.call('HKEYS', request.action == 'restore' and SKIPPED or PARKED)) do
+local among, keys = (request.action == 'restore' or request.action == 'discard') and SKIPPED or PARKED, {}
+for _, key in ipairs(redis.call('HKEYS', among)) do
   if request.key == '' or request.key == key then
     keys[#keys + 1] = key
   end
@@ -82,15 +101,18 @@ if request.action == 'restore' then
   end
   return reply('resolved', note_in_history(restored), text(replaced), text(unreadable))
 end
-local overwritten = 0
+local occupied = 0
 for _, key in ipairs(keys) do
-  if request.action == 'retry' then
-    redis.call('HDEL', PARKED, key)
+  local earlier = request.action == 'skip' and redis.call('HGET', SKIPPED, key)
+  if request.action == 'retry' or request.action == 'discard' then
+    redis.call('HDEL', among, key)
+  elseif earlier and not is_expired((select(3, parse(earlier)))) then
+    occupied = occupied + 1
   else
     local raw = drop(key)
     if request.action == 'skip' and raw then
-      overwritten = overwritten + 1 - redis.call('HSET', SKIPPED, key, raw)
+      redis.call('HSET', SKIPPED, key, raw)
     end
   end
 end
-return reply('resolved', note_in_history(#keys), text(overwritten))
+return reply('resolved', note_in_history(#keys - occupied), text(occupied))

@@ -150,9 +150,13 @@ def _rollout(fields: Fields) -> dict[str, Any]:
     """Convert the JSON that 0.1.0 has stored for a rollout, a downgrade or a turn."""
     converted = _renamed(fields, _IN_JSON)
     converted["version"] = _version(fields["version"])
-    return converted | (
-        {"turns": [_rollout(turn) for turn in converted["turns"]]} if "turns" in converted else {}
-    )
+    if "turns" in converted:
+        # A turn with another version than that of its rollout takes a node back.
+        converted["turns"] = [
+            _rollout(turn) | {"restores": turn["version"] != fields["version"]}
+            for turn in converted["turns"]
+        ]
+    return converted
 
 
 def _progress(fields: Fields) -> dict[str, Any]:
