@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.core.messages.replies import Refused
+from peerupgrade.core.model.levels import OLDEST_PEER
 from peerupgrade.core.model.member import Member, MembershipState, health_text, is_healthy
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
@@ -71,6 +72,8 @@ def refusal_error(
     if rule == Rule.OTHER_SCHEME and record is not None:
         message, hint = scheme_message(f"node {node_id!r} is not admitted", scheme, record.scheme)
         return Refusal(message, rule, fix(hint))
+    if rule == Rule.OLDER_RELEASE and refused.other is not None:
+        return _outdated_master_refusal(node_id, refused.other)
     if rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH):
         return _level_refusal(rule, node_id, record)
     message, *ways = _message(refused, node_id)
@@ -97,11 +100,20 @@ def may_be_foreign(scheme: str, record: ClusterRecord) -> bool:
     return not was_previous and have_nothing_in_common(scheme, record.scheme)
 
 
-def with_way_back(error: RefusedError, words: str) -> RefusedError:
-    """Return the refusal of an old release with the way back to it as its second remedy."""
+def with_rollback_hint(error: RefusedError, words: str) -> RefusedError:
+    """Return the refusal of an old release with the rollback to it as its second remedy."""
     first, *others = error.ways if isinstance(error, Refusal) else (fix(error.hint),)
     hint = "; or, ".join(map(str, (first, words, *others)))
     return RefusedError(error.message, rule=error.rule, hint=hint)
+
+
+def _outdated_master_refusal(node_id: str, master: Member) -> Refusal:
+    return Refusal(
+        f"node {node_id!r} is not admitted: the master, {master.id}, runs peerupgrade"
+        f" {master.release or 'of an unknown release'}, which is too old to run beside this one",
+        Rule.OLDER_RELEASE,
+        fix(f"upgrade peerupgrade on all nodes to {OLDEST_PEER} first, or stop all of them"),
+    )
 
 
 def _level_refusal(rule: str, node_id: str, record: ClusterRecord | None) -> Refusal:

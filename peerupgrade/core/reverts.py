@@ -34,7 +34,7 @@ def inactive_dispute(record: ClusterRecord, scheme: str) -> Version | None:
 
 def members_listing(members: Iterable[Member], version: Version) -> list[Member]:
     """Return the members whose list of versions may reach up to `version`."""
-    # Older releases do not say where their list ends. In a container, it ends with the release.
+    # A stored member may not say where its list ends. In a container, it ends with the release.
     return [
         member
         for member in members

@@ -8,7 +8,7 @@ from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.broadcasts import MemberChanged, Subscribed
 from peerupgrade.core.messages.effects import (
     CallStore,
-    Drain,
+    FinishOperations,
     Operate,
     Persist,
     PersistedState,
@@ -16,7 +16,7 @@ from peerupgrade.core.messages.effects import (
 )
 from peerupgrade.core.messages.inputs import (
     BroadcastReceived,
-    Drained,
+    OperationsFinished,
     Persisted,
     Start,
     StoreReplied,
@@ -92,8 +92,8 @@ class Bench:
                 self.save()
             elif self.waiting(Switch):
                 self.switch()
-            elif self.waiting(Drain):
-                self.feed(Drained(self.take(Drain).attempt))
+            elif self.waiting(FinishOperations):
+                self.feed(OperationsFinished(self.take(FinishOperations).attempt))
             else:
                 return self
         raise AssertionError("it never comes to rest")

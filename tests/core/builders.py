@@ -1,7 +1,9 @@
 """Builders of core values for tests."""
 
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict
+from peerupgrade.core.membership.config import OwnProfile
 from peerupgrade.core.messages.requests import Report
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
@@ -10,10 +12,21 @@ from peerupgrade.core.rollout.order import next_members
 from tests.support.values import replace
 
 V = parse_version
+NOW_MS = 1_000_000
 
 
 def are_down(names, verdict=Verdict.DOWN):
     return Liveness(dict.fromkeys(names, verdict))
+
+
+def with_dead(view, names):
+    """The snapshot after these members have not checked in for long, as befits `are_down`."""
+    dead = {
+        name: replace(view.members[name], checked_in_at_ms=0)
+        for name in names
+        if name in view.members
+    }
+    return replace(view, members={**view.members, **dead})
 
 
 def member(name, installed="1.0", *, lowest="0", membership=MembershipState.SERVING, **changes):
@@ -26,6 +39,9 @@ def member(name, installed="1.0", *, lowest="0", membership=MembershipState.SERV
         membership=membership,
         acknowledged_revision=100,
         operating_revision=100,
+        **OwnProfile().profile_fields() | {"has_own_program": False},
+        check_in_ms=5000,
+        checked_in_at_ms=NOW_MS,
     )
     return replace(made, **changes)
 
@@ -63,11 +79,12 @@ def record(acting="1.0", **changes):
         settled_revision=5,
         floor_revision=5,
         identity="server",
+        level=HIGHEST_LEVEL,
     )
     return replace(made, **changes)
 
 
-def snapshot(the_record, *members, now_ms=1_000_000, **changes):
+def snapshot(the_record, *members, now_ms=NOW_MS, **changes):
     made = Snapshot(
         record=the_record,
         members={one.id: one for one in members},

@@ -36,7 +36,7 @@ def begun(*hooks):
 
 
 def unnamed(*hooks):
-    """The `steps` of a member whose older peerupgrade announces only the versions of its hooks."""
+    """The `steps` of a member that announces the versions of its hooks, but no names."""
     phases = {str(one.phase) for one in hooks}
     return {phase: tuple(one.version for one in hooks if one.phase == phase) for phase in phases}
 

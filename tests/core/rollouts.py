@@ -17,10 +17,9 @@ from peerupgrade.core.model.rollout import (
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.rollout.commands import apply_command
 from peerupgrade.errors import RefusedError
-from tests.core.builders import V, are_down, member, record, snapshot
+from tests.core.builders import NOW_MS, V, are_down, member, record, snapshot
 from tests.support.values import replace
 
-NOW_MS = 1_000_000
 BY = "rollout 3.9"
 
 
@@ -104,4 +103,7 @@ def reason(shown, code, unreachable=()):
 
 
 def ended(version="2.0", **changes):
-    return EndedRollout("3.9", V(version), 1000, 2000, **changes)
+    """A rollout that has ended. If it was aborted or rolled back, it has rejected its release."""
+    made = EndedRollout("3.9", V(version), 1000, 2000, **changes)
+    has_rejected = made.kind.can_be_rolled_back and not made.phase.goes_forward
+    return replace(made, given_up=made.given_up or (made.version,) * has_rejected)

@@ -8,7 +8,7 @@ from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.ways import Act, run, wait
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.rollout_reasons import step_runs, under_way
-from tests.core.builders import are_down, member
+from tests.core.builders import are_down, member, with_dead
 from tests.core.rollouts import NOW_MS, at, brought, rollout, turn, view
 from tests.core.turns import OLD, back
 
@@ -41,7 +41,9 @@ def test_an_interruption_is_advised_only_if_some_node_would_notice_it(ways, down
 
 
 def test_the_advice_tells_a_stopped_host_from_one_that_was_replaced():
-    (blocker,) = explain(view(member("a"), member("b"), rollout=None), NOW_MS, are_down("a"))
+    (blocker,) = explain(
+        with_dead(view(member("a"), member("b"), rollout=None), "a"), NOW_MS, are_down("a")
+    )
     assert blocker.remedy.startswith("start a again if its state directory is intact")
     assert [way.purpose for way in blocker.ways] == ["", "to let a new host use {their} name"]
 

@@ -22,11 +22,11 @@ from peerupgrade.core.planning.downgrade_plan import plan_downgrade
 from peerupgrade.core.planning.forecast import forecast_rollout
 from peerupgrade.core.reasons.node_reasons import no_quorum, store_unreachable
 from peerupgrade.core.rollout.commands import StartRollout
-from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.offers import Offers, carry_out
 from peerupgrade.core.rollout.order import next_members
+from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.errors import RefusedError
-from tests.core.builders import V, are_down, member
+from tests.core.builders import V, are_down, member, with_dead
 from tests.core.rollouts import NOW_MS, at, brought, ended, health, rollout, turn, view
 from tests.support.assessment import make_headline
 
@@ -34,7 +34,7 @@ FAILS = ProcessReport(failed=19, answered=20)
 
 
 def told(shown, dead=(), own=()):
-    return explain(shown, NOW_MS, are_down(set(dead)), None, own)
+    return explain(with_dead(shown, dead), NOW_MS, are_down(set(dead)), None, own)
 
 
 def acts(blockers, subject):

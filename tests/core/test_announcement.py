@@ -75,10 +75,9 @@ def test_a_raise_that_takes_longer_is_saved_and_reported():
     assert bench.store.members["a"].acknowledged_revision == known.floor_revision
 
 
-@pytest.mark.parametrize("change", [{"hold": Hold("ann", "", 0)}, {"epoch": 4}, {"level": 1}])
+@pytest.mark.parametrize("change", [{"hold": Hold("ann", "", 0)}, {"epoch": 4}])
 def test_a_record_that_changes_anything_else_is_saved_first(change):
-    level = change.pop("level", 2)
-    bench = operating(store=formed(level=level))
+    bench = operating(store=formed())
     bench.store.record = announced(bench.store.record, **change)
     bench.feed(BroadcastReceived(RecordChanged(bench.store.record)))
     assert bench.waiting(SendToMaster) == []

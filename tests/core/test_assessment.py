@@ -37,9 +37,8 @@ def unchecked(*members, **more):
     ("profile", "evidence"),
     [
         ({"has_own_program": True}, "embedded"),
-        ({"reports_probes": True, "asks_version": True}, "asked"),
-        ({"reports_probes": True}, "not checked"),
-        ({}, "unknown"),
+        ({"asks_version": True}, "asked"),
+        ({}, "not checked"),
     ],
 )
 def test_how_the_release_of_a_member_is_known(profile, evidence):
@@ -81,12 +80,6 @@ def test_a_program_without_an_answer_yet_is_not_checked_unless_it_has_its_turn()
     starting = {"evidence": "asked", "health": Health(state="unknown")}
     assert "not known yet" in unchecked(agent(**starting))[0]
     assert unchecked(agent(**starting, has_slot=True)) == []
-
-
-@pytest.mark.parametrize("evidence", [None, "unknown"])
-def test_an_older_peerupgrade_is_not_said_to_lack_a_probe(evidence):
-    (note,) = assess_answers(Upgrade(), [agent(evidence=evidence)], None).unchecked
-    assert "unless an older peerupgrade checks it" in note.text
 
 
 def test_outdated_members_are_not_judged():

@@ -2,7 +2,6 @@
 
 import pytest
 
-from peerupgrade.core.model.collections import Losses
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.migration_notes import NoteState
@@ -30,8 +29,7 @@ HOLD = Hold("ann", "downgraded from 2.0", 1)
 LOWERED = record(downgrades=1, downgraded_from=V("2.0"), back_conversion=BACK)
 HELD = replace(LOWERED, hold=HOLD)
 NEWER = documents({"2.0": 3})
-CONVERTED = documents({"1.0": 3}, losses=Losses(1, 3, {"pin": 2}))
-LOSS = "notes: lost or changed pin in 2 records"
+CONVERTED = documents({"1.0": 3})
 
 
 def upgraded(*members, collections=NEWER, **changes):
@@ -66,7 +64,7 @@ def test_a_collection_is_kept_only_without_a_trace_of_an_old_format(declared, co
 @pytest.mark.parametrize(
     ("members", "rule", "evidence"),
     [
-        ([replace(CONVERTER, reversible=None)], "older_release", "on a is too old to convert"),
+        ([replace(CONVERTER, release="")], "older_release", "on a is too old to convert"),
         ([], "no_codecs", "no serving member can convert 3 records of 'notes' in format 2.0 back"),
         (
             [CONVERTER, replace(CONVERTER, id="b", reversible={})],
@@ -158,7 +156,7 @@ def test_the_older_release_serves_only_once_the_replicas_have_all_converted_docu
     assert decide(HELD, **scanned) is None
     assert decide(HELD, CONVERTED, **scanned).kind is DecisionKind.AUDITED
     end = decide(HELD, CONVERTED, data_durable=True, **scanned)
-    assert (end.kind, end.inputs) == (DecisionKind.CONVERTED_BACK, LOSS)
+    assert end.kind == DecisionKind.CONVERTED_BACK
     assert (end.record.back_conversion, end.record.downgraded_from) == (OVER, None)
 
 
@@ -186,20 +184,19 @@ def test_nothing_else_resumes_the_conversion(back, collections):
     assert resumed_back_conversion(state) is None
 
 
-def test_a_raise_aborts_the_conversion_and_records_its_losses():
-    half = documents({"1.0": 2, "2.0": 1}, losses=CONVERTED["notes"].losses)
+def test_a_raise_aborts_the_conversion():
+    half = documents({"1.0": 2, "2.0": 1})
     floor = decide(LOWERED, half)
     raised = decide(floor.record, half)
-    assert (raised.kind, raised.inputs) == (DecisionKind.RAISED, f"2.0: a; {LOSS}")
+    assert (raised.kind, raised.inputs) == (DecisionKind.RAISED, "2.0: a")
     assert raised.record.back_conversion is None
-    assert decide(replace(floor.record, back_conversion=OVER), CONVERTED).inputs == "2.0: a"
 
 
-@pytest.mark.parametrize(("back", "is_sent"), [(BACK, False), (OVER, True)])
-def test_the_raise_that_aborts_the_conversion_is_not_sent_ahead(back, is_sent):
+@pytest.mark.parametrize("back", [BACK, OVER])
+def test_the_raise_that_aborts_the_conversion_is_sent_ahead_like_others(back):
     floor = Decision(DecisionKind.FLOOR, replace(decide(LOWERED).record, back_conversion=back))
     sent = raise_ahead(snapshot(LOWERED, CONVERTER), floor, 1, MasterKnowledge())
-    assert (sent is not None) is is_sent
+    assert sent.acting == V("2.0")
 
 
 def test_a_raise_to_a_version_in_between_waits_for_the_conversion_and_keeps_its_record():
@@ -227,9 +224,11 @@ def test_the_hold_is_reported_while_the_versions_still_change(changes):
     assert ("hold", "") in subjects(all_blockers(snapshot(replace(HELD, **changes), CONVERTER), 1))
 
 
-@pytest.mark.parametrize(("reversible", "also"), [(None, [("no_codec", "a")]), ({}, [])])
-def test_a_master_that_cannot_end_the_conversion_is_named(reversible, also):
-    state = snapshot(replace(HELD, master="a"), replace(CONVERTER, reversible=reversible))
+@pytest.mark.parametrize(
+    ("release", "also"), [("", [("outdated_peerupgrade", "a")]), ("0.6.0", [])]
+)
+def test_a_master_that_cannot_end_the_conversion_is_named(release, also):
+    state = snapshot(replace(HELD, master="a"), replace(CONVERTER, release=release))
     assert subjects(all_blockers(state, 1)) == [*also, ("converting", "")]
 
 

@@ -13,7 +13,7 @@ from peerupgrade.core.rollout.commands import ResumeRollout, StartRollout, apply
 from peerupgrade.core.rollout.order import next_members
 from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.transitions import rollout_decision
-from tests.core.builders import V, are_down, member, next_member
+from tests.core.builders import V, are_down, member, next_member, with_dead
 from tests.core.rollouts import (
     HEALTHY,
     NOW_MS,
@@ -245,7 +245,7 @@ def test_the_first_turn_notes_who_is_not_healthy():
         (beside(old={"health_since_ms": NOW_MS - 9000}), "nothing", None),
         (beside(turn("c")), "nothing", None),  # it may only miss its peer
         (beside(excused=("b",)), "nothing", "b"),
-        (beside(excused=None), "nothing", "b"),  # an older master has begun it
+        (beside(excused=None), "nothing", "b"),  # it was stored without that note
         (beside(skipped=("b",)), "nothing", "c"),
         (with_slot(beside(), "b"), "nothing", "c"),
     ],
@@ -285,7 +285,9 @@ def after_failed_return(own, *others, **changes):
     turns = [turn(version=V("1.0"), restores=True), *(turn(one.id, id="3.11") for one in others)]
     back = rollout(*turns, excused=(), **changes)
     shown = view(member("a", turn_progress=work, health=own), *others, rollout=back)
-    return lambda *down: outcome_of(rollout_decision(shown, NOW_MS, (), are_down(down)))
+    return lambda *down: outcome_of(
+        rollout_decision(with_dead(shown, down), NOW_MS, (), are_down(down))
+    )
 
 
 def outcome_of(decision):
@@ -345,7 +347,7 @@ def test_an_abort_holds_the_version_if_the_last_node_may_return_with_the_release
         return rollout_decision(shown, NOW_MS, ()).record.hold
 
     silent = member("b", membership=AWAY, turn_progress=at())
-    assert "abort --rollback" in hold(silent).reason
+    assert hold(silent).release == V("2.0")
     assert hold(silent, member("c")) is None
     assert hold(member("b", membership=AWAY)) is None
 

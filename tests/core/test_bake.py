@@ -4,8 +4,6 @@ import pytest
 
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
-from peerupgrade.core.membership.config import NodeConfig
-from peerupgrade.core.membership.reports import reported_health
 from peerupgrade.core.model.member import Crash, Health, HealthState, MembershipState, ProcessReport
 from peerupgrade.core.model.record import Bake, LevelBake, Setback, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout
@@ -14,7 +12,6 @@ from peerupgrade.core.model.ways import Act
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.bake import bake_after_raise, due_bake, due_level_bake, is_baked
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.reasons.cluster_reasons import bake_time
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from peerupgrade.core.rollout.timing import is_baking
@@ -92,37 +89,25 @@ def test_an_operator_ends_it():
         end_bake(snapshot(record("1.0"), new()), EndBake("ann"))
 
 
-def test_below_level_4_a_member_holds_the_version_until_a_newer_master_has_baked():
-    config = NodeConfig("a", V("2.0"), V("0"), bake_ms=BAKE_MS)
-    held = reported_health(config, None, record("1.0", level=3))
-    assert held.required
-    assert held.state is HealthState.UNKNOWN
-    assert decide(BEGAN_MS, new(health=held), level=3)[0] == [DecisionKind.BAKE_BEGAN]
-    over = replace(BAKE, is_over=True)
-    for known in (record("1.0", level=4), record("2.0"), record("1.0", level=3, bake=over)):
-        assert reported_health(config, None, known) is None
-
-
 TWO = replace(BAKE, later=((V("3.0"), BEGAN_MS + 5),))
 
 
 def test_each_version_has_its_own_time():
     newer = member("a", "3.0", bake_ms=BAKE_MS)
-    assert decide(BEGAN_MS + 5, newer, bake=BAKE, level=4)[1].record.bake == TWO
-    _, raising = decide(ENDS_MS, newer, bake=TWO, level=4)
+    assert decide(BEGAN_MS + 5, newer, bake=BAKE)[1].record.bake == TWO
+    _, raising = decide(ENDS_MS, newer, bake=TWO)
     raised = next_decision(raising, ENDS_MS, MasterKnowledge()).record
     assert (raised.acting, raised.bake) == (V("2.0"), Bake(V("3.0"), BEGAN_MS + 5, ENDS_MS + 5))
-    assert decide(ENDS_MS + 5, newer, bake=TWO, level=4)[1].record.floor == V("3.0")
+    assert decide(ENDS_MS + 5, newer, bake=TWO)[1].record.floor == V("3.0")
 
 
 def test_a_rollback_of_the_newest_version_costs_only_its_own_time():
-    assert decide(BEGAN_MS + 9, new(), bake=TWO, level=4)[1].record.bake == BAKE
+    assert decide(BEGAN_MS + 9, new(), bake=TWO)[1].record.bake == BAKE
 
 
-@pytest.mark.parametrize(("level", "steps"), [(3, {}), (4, {"before_command": (V("3.0"),)})])
-def test_the_time_starts_over_where_no_version_can_be_activated_alone(level, steps):
-    newer = member("a", "3.0", bake_ms=BAKE_MS, steps=steps)
-    after = decide(ENDS_MS, newer, bake=BAKE, level=level)[1].record
+def test_the_time_starts_over_where_no_version_can_be_activated_alone():
+    newer = member("a", "3.0", bake_ms=BAKE_MS, steps={"before_command": (V("3.0"),)})
+    after = decide(ENDS_MS, newer, bake=BAKE)[1].record
     assert (after.floor, after.bake) == (V("1.0"), Bake(V("3.0"), ENDS_MS, ENDS_MS + BAKE_MS))
 
 
@@ -202,7 +187,7 @@ LATER_MS = ENDS_MS + 5
 AGAIN = Bake(V("2.0"), LATER_MS, LATER_MS + BAKE_MS)
 
 
-def test_a_time_is_dropped_once_an_older_master_has_raised_the_version():
+def test_a_time_is_dropped_once_the_version_has_risen_without_it():
     state = snapshot(record("2.0", bake=BAKE), new("a"), member("b", "2.0"))
     assert due_bake(state, BEGAN_MS, 0) == (None, "")
 
@@ -264,13 +249,6 @@ def test_the_time_of_a_later_version_goes_on_after_a_raise():
 def test_the_time_of_a_protocol_level_begins_only_when_all_members_are_ready():
     members = new(highest_level=9), replace(AWAY, highest_level=9)
     assert due_level_bake(snapshot(record("2.0"), *members), BEGAN_MS) is None
-
-
-def test_a_feature_that_waits_for_the_time_of_its_level_says_how_to_end_that():
-    state = snapshot(record(level_bake=LevelBake(9, 1)), new(highest_level=9))
-    with pytest.raises(RefusedError) as refused:
-        require_level(state, 9, "a freeze")
-    assert "peerupgrade bake end" in refused.value.hint
 
 
 @pytest.mark.parametrize(("earlier", "is_routine"), [(0, False), (1, True)])

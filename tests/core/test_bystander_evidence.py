@@ -185,8 +185,15 @@ def preparation(state):
         ),
         pytest.param(
             brought("a", prepares=True, preparation=preparation(TurnState.FAILED)),
+            set(),
+            id="has had the good release, but could go on serving the newer one unnoticed",
+        ),
+        pytest.param(
+            brought(
+                "a", prepares=True, asks_version=True, preparation=preparation(TurnState.FAILED)
+            ),
             {"a"},
-            id="has had the good release",
+            id="has had the good release, and a version probe",
         ),
         pytest.param(
             member(

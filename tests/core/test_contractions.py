@@ -51,7 +51,7 @@ def test_the_time_starts_over_after_a_disturbance(other, until_ms):
 
 
 def test_the_time_starts_over_if_the_store_may_have_forgotten_a_member():
-    # An older master verifies the store without removing the entry.
+    # The store is verified, and the entry is still there.
     verified = snapshot(record(schema_bakes=BAKING.schema_bakes, verification=90), OWN, now_ms=100)
     assert look(verified).doubt is not None
     stored = record(schema_bakes=due_schema_bakes(verified, 100), verification=90)

@@ -8,7 +8,7 @@ from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.data.progress import conversion_progress, shown_progress, target_format
 from peerupgrade.core.messages.effects import CallStore, ConvertDocuments, SetTimer
 from peerupgrade.core.messages.inputs import ObservedLatency
-from peerupgrade.core.messages.replies import Audited, NoShare, Share
+from peerupgrade.core.messages.replies import Audited, Batch, NoBatch
 from peerupgrade.core.messages.requests import Conversion, Origin, StoredDocument
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.collections import CollectionView, Parked
@@ -62,7 +62,7 @@ def test_nothing_is_converted_before_all_members_have_settled():
     assert machine.reconcile(replace(SETTLED, data=V("2.0"))) == []
     assert machine.reconcile(replace(SETTLED, pause=Hold("ann", "peak", 1))) == []
     (ask,) = machine.reconcile()
-    assert (ask.request.collection, ask.request.target, ask.request.share_start) == (
+    assert (ask.request.collection, ask.request.target, ask.request.batch_start) == (
         "notes",
         "2.0",
         "",
@@ -79,22 +79,22 @@ def test_a_program_without_collections_converts_nothing():
     assert Machine(formats={"notes": (V("3.0"),)}).reconcile() == []
 
 
-def test_a_converted_share_is_returned_with_the_next_request():
+def test_a_converted_batch_is_returned_with_the_next_request():
     machine = Machine()
     machine.reconcile()
-    (work,) = machine.reply(Share("0", "9", (("k", OLD),)))
+    (work,) = machine.reply(Batch("0", "9", (("k", OLD),)))
     assert work == ConvertDocuments("notes", "2.0", (("k", OLD),), machine.call)
     (ask,) = machine.converted()
-    assert (ask.request.share_start, ask.request.share_end, ask.request.results) == ("0", "9", DONE)
+    assert (ask.request.batch_start, ask.request.batch_end, ask.request.results) == ("0", "9", DONE)
 
 
 def test_a_program_older_than_the_data_leaves_it_to_others():
     machine = Machine(formats={"notes": (V("1.0"), V("2.0")), "other": (V("2.0"),)})
     machine.reconcile()
     newer = replace(OLD, format="2.1")
-    (ask,) = machine.reply(Share("0", "9", (("k", OLD), ("m", newer))))
+    (ask,) = machine.reply(Batch("0", "9", (("k", OLD), ("m", newer))))
     assert ask.request.collection == "other"
-    (timer,) = machine.reply(NoShare("done"))
+    (timer,) = machine.reply(NoBatch("done"))
     (ask,) = machine.asked(machine.core.resume(timer.at_s))
     assert ask.request.collection == "other"
 
@@ -103,23 +103,23 @@ def test_a_record_older_than_the_data_version_is_tried_although_no_member_need_r
     """A server that lost writes has it; to leave it to others would delay the upgrade for ever."""
     machine = Machine(formats={"notes": (V("1.5"), V("2.0"))})
     machine.reconcile(replace(SETTLED, data=V("1.5")))
-    (work,) = machine.reply(Share("0", "9", (("k", OLD),)))
+    (work,) = machine.reply(Batch("0", "9", (("k", OLD),)))
     assert work == ConvertDocuments("notes", "2.0", (("k", OLD),), machine.call)
 
 
-def test_an_empty_share_only_advances_the_checkpoint():
+def test_an_empty_batch_only_advances_the_checkpoint():
     machine = Machine()
     machine.reconcile()
-    (ask,) = machine.reply(Share("0", "9", ()))
-    assert (ask.request.share_start, ask.request.share_end, ask.request.results) == ("0", "9", ())
+    (ask,) = machine.reply(Batch("0", "9", ()))
+    assert (ask.request.batch_start, ask.request.batch_end, ask.request.results) == ("0", "9", ())
 
 
 def test_it_pauses_as_the_pace_requires():
     machine = Machine(pace=Pace())
     machine.reconcile()
-    machine.reply(Share("0", "9", (("k", OLD),)))
+    machine.reply(Batch("0", "9", (("k", OLD),)))
     machine.converted(latency=ObservedLatency())
-    (timer,) = machine.reply(Share("9", "0", (("k", OLD),)))
+    (timer,) = machine.reply(Batch("9", "0", (("k", OLD),)))
     assert isinstance(timer, SetTimer)
     assert timer.at_s > 1.0
     (work,) = machine.core.resume(timer.at_s)
@@ -130,9 +130,9 @@ def test_collections_are_converted_in_turn_and_checked_again():
     machine = Machine(formats={"a": (V("2.0"),), "b": (V("2.0"),)})
     (ask,) = machine.reconcile()
     assert ask.request.collection == "a"
-    (ask,) = machine.reply(NoShare("taken", 3000))
+    (ask,) = machine.reply(NoBatch("taken", 3000))
     assert ask.request.collection == "b"
-    (timer,) = machine.reply(NoShare("done"))
+    (timer,) = machine.reply(NoBatch("done"))
     assert isinstance(timer, SetTimer)
     (ask,) = machine.asked(machine.core.resume(timer.at_s))
     assert ask.request.collection == "a"
@@ -147,7 +147,7 @@ def test_a_changed_record_cancels_pending_work(the_record, who):
     machine.reconcile()
     old_call = machine.call
     machine.reconcile(the_record, who)
-    assert machine.core.replied(1.0, old_call, Share("0", "0", (("k", OLD),))) == []
+    assert machine.core.replied(1.0, old_call, Batch("0", "0", (("k", OLD),))) == []
     assert machine.core.converted(1.0, old_call, DONE, 0.001, REST) == []
 
 
@@ -269,7 +269,7 @@ def test_an_unchanged_record_does_not_restart_the_conversion():
 def test_a_converter_that_has_stopped_ignores_its_timer_and_its_batch():
     machine = Machine()
     machine.reconcile()
-    machine.reply(Share("", "5", (("k", OLD),)))
+    machine.reply(Batch("", "5", (("k", OLD),)))
     machine.reconcile(replace(SETTLED, data=V("2.0")))
     assert machine.core.resume(2.0) == machine.converted() == []
 
@@ -277,18 +277,18 @@ def test_a_converter_that_has_stopped_ignores_its_timer_and_its_batch():
 def test_a_batch_is_returned_once_and_only_to_its_own_request():
     machine = Machine()
     machine.reconcile()
-    machine.reply(Share("", "5", (("k", OLD),)))
+    machine.reply(Batch("", "5", (("k", OLD),)))
     first = machine.call
     assert machine.core.converted(1.0, first - 1, DONE, 0.001, REST) == []
     assert len(machine.converted()) == 1
     assert machine.converted() == []
-    assert machine.core.replied(1.0, first, Share("", "5", (("k", OLD),))) == []
+    assert machine.core.replied(1.0, first, Batch("", "5", (("k", OLD),))) == []
 
 
 def test_a_collection_with_a_format_of_an_unknown_version_is_left_to_others():
     machine = Machine()
     machine.reconcile()
-    (pause,) = machine.reply(Share("", "5", (("k", replace(OLD, format="unknown")),)))
+    (pause,) = machine.reply(Batch("", "5", (("k", replace(OLD, format="unknown")),)))
     assert isinstance(pause, SetTimer)
 
 

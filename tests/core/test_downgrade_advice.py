@@ -211,8 +211,8 @@ def test_the_collections_that_jobs_write_differently_at_the_lower_version(
     [
         ((OLD,), REVERSIBLE, {}, False),
         ((OLD, NEW), REVERSIBLE, {}, True),
-        ((OLD, NEW), None, {}, False),
-        ((OLD, NEW), None, NEWER_DATA, True),
+        ((OLD, NEW), {}, {}, True),  # no stored record needs the missing downgrade
+        ((OLD, NEW), {}, NEWER_DATA, True),
     ],
 )
 def test_converting_back_is_advised_if_it_is_possible_or_needed(

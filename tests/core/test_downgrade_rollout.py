@@ -11,7 +11,7 @@ from peerupgrade.core.planning.downgrade_plan import plan_downgrade
 from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.raising.downgrade import lower_acting
 from peerupgrade.core.rollout.commands import AbortRollout, ChangeRollout, apply_command
-from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, next_member, record, snapshot
@@ -60,16 +60,13 @@ def test_members_get_the_build_that_they_had():
 
 
 def test_everything_that_forbids_it_is_listed():
-    older = member("a", "2.0", lowest="1.5", highest_level=2)
-    shown = snapshot(record("2.0", level=2), older)
+    shown = snapshot(record("2.0"), member("a", "2.0", lowest="1.5"))
     plan = plan_downgrade(shown, replace(BACK, skip=("a",)))
     assert [one.rule for one in plan.obstacles] == [
         "lowest_above_target",
-        "older_release",
         "nothing_to_do",
     ]
     assert all(one.evidence and one.remedy for one in plan.obstacles)
-    assert "a rollout of an older version" in plan.obstacles[1].evidence
     assert plan_downgrade(view(None), BACK).obstacles[0].rule == "forming"
 
 

@@ -9,7 +9,7 @@ from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.rollout.catching_up import catch_up_release
 from peerupgrade.core.rollout.failures import handle_failed_step, handle_unhealthy
-from tests.core.builders import V, are_down, member, record, snapshot
+from tests.core.builders import V, are_down, member, record, snapshot, with_dead
 from tests.core.rollouts import HEALTHY, NOW_MS, UNKNOWN, at, health, rollout, turn, upgraded, view
 from tests.core.turns import back
 from tests.support.values import replace
@@ -26,7 +26,7 @@ GO_BACK = turn(id="3.20", version=OLD, restores=True)
 
 def decide(running, *members, down=(), acting="1.0"):
     shown = view(*members, rollout=running, acting=acting)
-    decision = handle_unhealthy(shown, NOW_MS, are_down(down))
+    decision = handle_unhealthy(with_dead(shown, down), NOW_MS, are_down(down))
     return decision and decision.record.rollout
 
 

@@ -24,8 +24,8 @@ from peerupgrade.core.rollout.commands import (
     apply_command,
     new_rollout,
 )
-from peerupgrade.core.rollout.downgrade import StartDowngrade, new_downgrade
 from peerupgrade.core.rollout.order import should_hand_over
+from peerupgrade.core.rollout.rollback_command import StartDowngrade, new_downgrade
 from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms, soaks_until_ms

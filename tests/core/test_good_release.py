@@ -33,13 +33,7 @@ from tests.core.rollouts import (
 from tests.support.values import replace
 
 ABORTED = ended(aborted=True, last_good=V("1.0"), given_up=(V("2.0"),))
-# As release 0.2.0 has stored it.
-OLD_HOLD = Hold(
-    "ann",
-    "the rollout to 2.0 was aborted after it had reached every node; to remove that release"
-    " instead: peerupgrade upgrade abort --rollback",
-    1,
-)
+ABORT_HOLD = abort_hold(V("2.0"), "ann", 1)
 
 
 def having(*versions):
@@ -65,7 +59,7 @@ def targets(shown):
         (("0.9", "1.0"), None, "2.0", "1.0"),
         (("1.0", "2.0"), ABORTED, "2.1", "1.0"),
         (("2.0", "2.0"), ABORTED, "2.1", "1.0"),
-        (("2.0", "2.0"), ended(aborted=True), "2.1", "1.0"),  # ended by an older master
+        (("2.0", "2.0"), ended(aborted=True), "2.1", "1.0"),  # it names no good release
         (("2.0", "2.0"), replace(ABORTED, version=V("2.1"), rollback=True), "2.2", "1.0"),
         (("2.0", "2.0"), replace(ABORTED, last_good=V("1.5")), "2.1", "1.5"),
         (("1.0", "2.0"), ended(skipped=("a",)), "2.1", "2.0"),
@@ -85,13 +79,6 @@ def test_a_release_that_works_nowhere_is_not_good():
     broken = [replace(one, health=health()) for one in having("1.5", "1.5")]
     begun = apply_command(view(*broken, rollout=None), StartRollout(V("2.0"), "ann")).rollout
     assert begun.last_good == V("1.0")
-
-
-def test_a_master_finds_the_good_release_again_that_an_older_one_has_dropped():
-    work = at(TurnStep.UNDRAIN, TurnState.ENDED, before=V("1.5"))
-    members = member("a", "2.0", turn_progress=work), member("b", "1.5")
-    decision = rollout_decision(view(*members, rollout=rollout(rollback=True)), NOW_MS, ())
-    assert decision.record.rollout.last_good == V("1.5")
 
 
 def test_a_rollback_that_knows_the_good_release_goes_on_without_noting_it_again():
@@ -250,11 +237,10 @@ def test_installing_an_aborted_release_by_hand_asks_for_it():
 def test_the_finished_bake_time_of_an_aborted_release_does_not_activate_it_beneath_its_fix():
     fixed = member("a", "2.1", bake_ms=60_000)
     bake = Bake(V("2.0"), 1, 2, is_over=True, later=((V("2.1"), NOW_MS),))
-    held = masters_step(fixed, bake=bake, level=4)
+    held = masters_step(fixed, bake=bake)
     assert held.kind is DecisionKind.RAISE_HELD
 
 
-@pytest.mark.parametrize("hold", [OLD_HOLD, abort_hold(V("2.0"), "ann", 1)])
 @pytest.mark.parametrize("last", [ABORTED, ended(aborted=True), ended("2.1", prepare_only=True)])
 @pytest.mark.parametrize(
     ("installed", "ends"),
@@ -265,20 +251,15 @@ def test_the_finished_bake_time_of_an_aborted_release_does_not_activate_it_benea
         (("1.0", "2.0"), True),
     ],
 )
-def test_the_hold_of_an_abort_ends_once_another_release_is_next(hold, last, installed, ends):
-    step = masters_step(*having(*installed), last=last, hold=hold)
+def test_the_hold_of_an_abort_ends_once_another_release_is_next(last, installed, ends):
+    step = masters_step(*having(*installed), last=last, hold=ABORT_HOLD)
     assert (step is not None and step.record.hold is None) == ends
     assert (step is not None and step.record.hold_lapsed) == ends
 
 
-def test_the_hold_of_an_abort_is_known_by_its_data_and_to_older_masters_by_its_words():
-    hold = abort_hold(V("2.0"), "ann", 1)
-    for stored in (replace(hold, reason="other words"), replace(hold, release=None)):
-        assert held_release(record(hold=stored)) == V("2.0")
-    assert hold.reason.startswith("the rollout to 2.0 was aborted")
-    assert hold.reason.endswith("abort --rollback")
-    assert "peerupgrade" not in hold.shown_reason + OLD_HOLD.shown_reason
-    assert held_release(record(hold=Hold("ann", hold.shown_reason, 1))) is None
+def test_the_hold_of_an_abort_is_known_by_its_data_and_not_by_its_words():
+    assert held_release(record(hold=replace(ABORT_HOLD, reason="other words"))) == V("2.0")
+    assert held_release(record(hold=replace(ABORT_HOLD, release=None))) is None
 
 
 def test_an_operators_own_hold_outlasts_the_next_release():
@@ -286,7 +267,7 @@ def test_an_operators_own_hold_outlasts_the_next_release():
 
 
 def test_the_hold_of_an_abort_ends_when_its_release_succeeds_after_all():
-    after = end_of(rollout(), brought("a"), rollout_end=ABORTED, hold=OLD_HOLD)
+    after = end_of(rollout(), brought("a"), rollout_end=ABORTED, hold=ABORT_HOLD)
     assert (after.hold, after.hold_lapsed) == (None, True)
     assert not end_of(rollout(), brought("a"), rollout_end=ABORTED).hold_lapsed
 

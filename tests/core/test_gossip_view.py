@@ -31,6 +31,11 @@ def crowd():
     return made
 
 
+def gossiper(*words, **changes):
+    """A member that has never checked in with the store, so that gossip alone judges it."""
+    return member(*words, check_in_ms=0, checked_in_at_ms=0, **changes)
+
+
 def judged(view, gossip):
     witness = Witness(Roster(not_alive=gossip.not_alive))
     witness.follow_gossip(0.0)
@@ -91,9 +96,9 @@ def test_blockers_about_members_show_the_evidence_of_gossip(crowd):
     now = record(upgrade=UpgradeInProgress("1.0", 900_000), hold=Hold("ann", "closing", 1, 0))
     members = [
         member(ASKED, "1.0"),
-        member(DEAD, "1.0"),
-        member("n000002", "2.0"),
-        member("stranger", "1.0"),
+        gossiper(DEAD, "1.0"),
+        gossiper("n000002", "2.0"),
+        gossiper("stranger", "1.0"),
     ]
     view = snapshot(now, *members)
     plain = all_blockers(view, view.now_ms)
@@ -108,7 +113,7 @@ def test_blockers_about_members_show_the_evidence_of_gossip(crowd):
 def test_a_failed_node_is_no_blocker_by_itself(crowd):
     crowd.dead.add(DEAD)
     crowd.run(20.0)
-    view = snapshot(record(), *(member(name, "2.0") for name in crowd.nodes))
+    view = snapshot(record(), *(gossiper(name, "2.0") for name in crowd.nodes))
     assert with_gossip_evidence(raise_blockers(view, view.now_ms), seen(crowd)) == []
 
 
@@ -119,7 +124,7 @@ def test_suspected_and_failed_nodes_are_unreachable():
     roster = made.nodes[ASKED].roster
     for name, condition in zip(names[1:], list(Condition)[1:], strict=True):
         roster.update(replace(roster.heartbeats[name], condition=condition))
-    view = snapshot(record(), *map(member, names))
+    view = snapshot(record(), *map(gossiper, names))
     assert judged(view, seen(made)).unreachable == {names[1], names[2]}  # the last one has left
 
 
@@ -127,7 +132,7 @@ def test_a_failed_member_is_shown_without_an_upgrade(crowd):
     crowd.dead.add(DEAD)
     crowd.run(20.0)
     gossip = seen(crowd)
-    view = snapshot(record(), *(member(name) for name in crowd.nodes), now_ms=9_000_000)
+    view = snapshot(record(), *(gossiper(name) for name in crowd.nodes), now_ms=9_000_000)
     plain = find_blockers(view, view.now_ms)
     assert plain == []
     (told,) = with_gossip_evidence(
@@ -145,7 +150,7 @@ def test_a_blocker_of_a_dead_member_begins_with_its_last_contact(crowd):
     crowd.dead.add(DEAD)
     crowd.run(20.0)
     gossip, begun = seen(crowd), Rollout("3.9", V("2.0"), "ann", "new", 1)
-    members = [member(name, changed_at_ms=1) for name in crowd.nodes]
+    members = [gossiper(name, changed_at_ms=1) for name in crowd.nodes]
     view = snapshot(record(rollout=begun), *members, now_ms=9_000_000)
     plain = find_blockers(view, view.now_ms, judged(view, gossip))
     found = with_unreachable_members(plain, view, gossip, view.now_ms)
@@ -163,8 +168,8 @@ def test_a_member_that_does_not_return_from_its_upgrade_needs_an_operator(
     gossip, turn = seen(crowd), Turn("3.10", DEAD, V("2.0"), 2)
     begun = Rollout("3.9", V("2.0"), "ann", "new", 1, turns=(turn,))
     work = TurnProgress("3.10", V("2.0"), V("1.0"), TurnStep.INSTALL)
-    away = member(DEAD, membership=MembershipState.AWAY, turn_progress=work)
-    others = [member(name) for name in crowd.nodes if name != DEAD]
+    away = gossiper(DEAD, membership=MembershipState.AWAY, turn_progress=work)
+    others = [gossiper(name) for name in crowd.nodes if name != DEAD]
     view = snapshot(record(rollout=begun), away, *others, now_ms=9_000_000)
     plain = find_blockers(view, view.now_ms, judged(view, gossip))
     found = with_consistent_advice(with_unreachable_members(plain, view, gossip, view.now_ms))
@@ -178,9 +183,9 @@ def test_a_member_that_does_not_return_from_its_upgrade_needs_an_operator(
 def test_so_does_one_whose_agent_was_stopped_in_order(crowd, minutes, is_missed):
     work = TurnProgress("3.10", V("2.0"), V("1.0"), TurnStep.INSTALL)
     reported = {"gossip": "10.0.0.9:7001", "changed_at_ms": 9_000_000 - minutes * 60_000}
-    gone = member("gone", membership=MembershipState.AWAY, turn_progress=work, **reported)
+    gone = gossiper("gone", membership=MembershipState.AWAY, turn_progress=work, **reported)
     begun = Rollout("3.9", V("2.0"), "ann", "", 1, turns=(Turn("3.10", "gone", V("2.0"), 2),))
-    others = [member(name) for name in crowd.nodes]
+    others = [gossiper(name) for name in crowd.nodes]
     view = snapshot(record(rollout=begun), gone, *others, now_ms=9_000_000)
     found = with_unreachable_members([], view, seen(crowd), view.now_ms)
     assert [one.subject for one in found] == ["gone"] * is_missed

@@ -1,4 +1,4 @@
-"""Holds have owners, and older masters stay held as long as any hold lasts (R97)."""
+"""Holds have owners, and the store enforces their summary as long as any hold lasts (R97)."""
 
 import ast
 from pathlib import Path
@@ -15,8 +15,8 @@ from peerupgrade.core.model.holders import (
     holds_of,
     is_of_abort,
     recent_owners,
+    with_changed_holds,
     with_holds,
-    with_moved_holds,
     with_own_hold,
 )
 from peerupgrade.core.model.holds import EndedHold, Hold
@@ -119,7 +119,7 @@ def test_what_an_older_node_sets_or_ends_takes_the_place_of_all_holds():
     held = after(SetHold("ann", "audit"), SetHold("bob", "sale", 9000))
     assert owners(replace(held, hold=None)) == []
     assert owners(replace(held, hold=Hold("eve", "trial", 2000))) == ["eve"]
-    # An older master has let bob's hold expire, and his script then releases.
+    # Only the summary of bob's hold has ended, and his script then releases.
     expired = replace(after(SetHold("bob", "sale", 9000)), hold=None)
     held = after(SetHold("ann", "audit"), ReleaseHold("bob"), held=expired, now_ms=10_000)
     assert owners(held) == ["ann"]
@@ -134,7 +134,7 @@ ORDERS = st.one_of(
 
 
 @given(st.lists(ORDERS, max_size=8))
-def test_the_one_hold_that_an_older_master_knows_lasts_as_long_as_any(orders):
+def test_the_one_hold_that_the_store_enforces_lasts_as_long_as_any(orders):
     held = replace(record(), hold_lapsed=True)  # so that no release is refused
     for order in orders:
         is_caused = isinstance(order, Hold)
@@ -150,8 +150,8 @@ def test_the_one_hold_that_an_older_master_knows_lasts_as_long_as_any(orders):
 # These have an attribute `hold`, too, but are no cluster record.
 OTHER_OWNERS = {"cluster", "cluster_reasons", "plan", "client", "Contract", "self", "parent"}
 OTHER_OWNERS |= {"clusters", "_clusters", "request"}
-# The store enforces the summary, and the simulator checks the rules from outside.
-MAY_READ = ("core/model/holders.py", "core/messages/requests.py", "adapters/memory_store/", "lab/")
+# The store enforces the summary.
+MAY_READ = ("core/model/holders.py", "core/messages/requests.py", "adapters/memory_store/")
 
 
 def readers(source):
@@ -248,9 +248,9 @@ def test_all_holds_move_with_the_clock_and_stay_in_force():
         return replace(hold, until_ms=hold.until_ms + 500)
 
     held = after(SetHold("ann", "audit", 5000), SetHold("bob", "sale", 9000))
-    moved = with_moved_holds(held, move)
+    moved = with_changed_holds(held, move)
     assert ([hold.until_ms for hold in holds_of(moved)], moved.hold.until_ms) == (
         [5500, 9500],
         9500,
     )
-    assert with_moved_holds(record(), move) == record()
+    assert with_changed_holds(record(), move) == record()

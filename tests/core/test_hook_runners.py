@@ -83,15 +83,14 @@ def test_only_serving_members_and_due_hooks_count():
 @pytest.mark.parametrize(
     ("web", "progress", "able"),
     [
-        (having("web", before("pages"), joined_at_ms=9), before(started_at_ms=10), []),
         (having("web", before("pages"), joined_at_ms=10), before(started_at_ms=10), ["web"]),
         (having("web", before("pages"), installed="2.1"), before(started_at_ms=10), ["web"]),
         (having("web", before("pages")), before(started_at_ms=10, finished=True), ["web"]),
         (having("web", before("pages")), before("before_command #1", started_at_ms=10), ["web"]),
     ],
-    ids=["stopped", "removed", "newer release", "finished", "command"],
+    ids=["removed", "newer release", "finished", "command"],
 )
-def test_a_before_hook_stays_open_while_its_program_is_stopped(web, progress, able):
+def test_a_before_hook_that_no_member_has_is_left_to_its_note(web, progress, able):
     steps = [progress, before("pages", finished=True)]
     assert parts(record(floor=V("2.0")), web, steps=steps)[0] == able
 

@@ -21,11 +21,14 @@ LONG_AGO_MS = 0
 
 
 def leased(name="b", *, until_ms=NOW_MS - 1, lease_ms=30_000, **changes):
-    return member(name, lease_ms=lease_ms, lease_until_ms=until_ms, **changes)
+    """A member without check-ins, so that only its lease sets the master's timer."""
+    return member(name, check_in_ms=0, lease_ms=lease_ms, lease_until_ms=until_ms, **changes)
 
 
 def view(*members, **changes):
-    return snapshot(record(master="a"), member("a"), *members, now_ms=NOW_MS, **changes)
+    return snapshot(
+        record(master="a"), member("a", check_in_ms=0), *members, now_ms=NOW_MS, **changes
+    )
 
 
 def test_a_member_is_excluded_once_its_lease_has_ended():

@@ -12,15 +12,10 @@ from peerupgrade.core.messages.inputs import BroadcastReceived, PersistFailed, T
 from peerupgrade.core.messages.replies import Refused, View
 from peerupgrade.core.messages.requests import Attach, Commit
 from peerupgrade.core.model.record import Downgrade, UpgradeInProgress
-from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
-from peerupgrade.core.raising.freezes import AddFreeze
 from peerupgrade.core.raising.level import next_level
 from peerupgrade.core.refusals import refusal_error
-from peerupgrade.core.rollout.commands import ChangeRollout, StartRollout, apply_command
-from peerupgrade.errors import RefusedError
 from tests.core.bench import Bench
 from tests.core.builders import V, member, record, snapshot
 from tests.core.rollouts import rollout
@@ -33,9 +28,9 @@ def decide(the_record, *members):
 
 def test_it_rises_by_one_when_all_members_speak_more():
     newer, newest = member("a", highest_level=2), member("b", highest_level=4)
-    decision = decide(record(), newer, newest)
+    decision = decide(record(level=1), newer, newest)
     assert (decision.kind, decision.record.level) == (DecisionKind.LEVEL_RAISED, 2)
-    assert decide(record(), newer, newest, member("c")) is None
+    assert decide(record(level=1), newer, newest, member("c", highest_level=1)) is None
 
 
 def test_it_waits_until_every_member_has_the_previous_level_on_disk():
@@ -49,13 +44,13 @@ def test_it_waits_until_every_member_has_the_previous_level_on_disk():
 
 
 def test_it_waits_for_the_end_of_an_upgrade():
-    upgrading = record(upgrade=UpgradeInProgress("0.9", 1))
+    upgrading = record(level=1, upgrade=UpgradeInProgress("0.9", 1))
     members = [member("a", "2.0", highest_level=2), member("b", highest_level=2)]
     assert decide(upgrading, *members) is None
 
 
 def test_a_node_confirms_a_new_level_once_it_is_on_its_disk():
-    store = StoreState(record=record(revision=10), members_revision=1)
+    store = StoreState(record=record(revision=10, level=1), members_revision=1)
     node = Bench(store, highest_level=2).start().settle()
     store.record = replace(store.record, revision=11, level=2, level_revision=11)
     node.feed(BroadcastReceived(RecordChanged(store.record)))
@@ -99,32 +94,6 @@ def test_a_new_cluster_begins_at_the_highest_common_level():
     assert (decision.kind, decision.record.level) == (DecisionKind.FORMED, 3)
 
 
-@pytest.mark.parametrize(
-    "command",
-    [
-        AddFreeze("2026-12-20..2027-01-04", "ann", ""),
-        StartRollout(V("2.0"), "ann", strategy=Strategy(stages="1,50%")),
-        StartRollout(V("2.0"), "ann", strategy=Strategy(order_by="wave")),
-        StartRollout(V("2.0"), "ann", prepare_only=True),
-        ChangeRollout({"not_before": "2026-12-20 22:00"}, "ann"),
-    ],
-)
-def test_nothing_is_promised_that_an_older_master_would_ignore(command):
-    known = record(level=1)
-    if isinstance(command, ChangeRollout):
-        known = record(level=1, rollout=Rollout("3.9", V("2.0"), "ann", "", 1))
-    mixed = snapshot(known, member("a", prepares=True), member("b", highest_level=2))
-    with pytest.raises(
-        RefusedError, match=r"^a would ignore .* peerupgrade there is too old"
-    ) as old:
-        apply_command(mixed, command)
-    assert old.value.rule == Rule.OLDER_RELEASE
-    newer = snapshot(known, member("a", highest_level=2, prepares=True))
-    with pytest.raises(RefusedError, match="still uses protocol level 1"):
-        apply_command(newer, command)
-    assert apply_command(replace(newer, record=replace(known, level=2)), command)
-
-
 def test_a_commit_cannot_lower_the_level():
     store = StoreState(record=record(level=2), master_token="m")
     lower = replace(store.record, level=1)
@@ -133,7 +102,7 @@ def test_a_commit_cannot_lower_the_level():
 
 
 def test_a_lost_level_is_not_restored_past_a_member():
-    store = StoreState(record=record(), members={"b": member("b")})
+    store = StoreState(record=record(level=1), members={"b": member("b", highest_level=1)})
     persisted = replace(store.record, revision=11, level=2)
     attaching = Attach(member("a", highest_level=2), persisted, 0)
     assert Bench(store).do(attaching).rule == Rule.LEFT_BEHIND
@@ -150,5 +119,5 @@ def test_a_lost_level_is_not_restored_past_a_member():
 )
 def test_it_waits_for_every_other_change(changes):
     newer = member("a", highest_level=2)
-    assert next_level(snapshot(record(), newer)) == 2
-    assert next_level(snapshot(record(**changes), newer)) is None
+    assert next_level(snapshot(record(level=1), newer)) == 2
+    assert next_level(snapshot(record(level=1, **changes), newer)) is None

@@ -63,7 +63,7 @@ def test_the_verdict_follows_from_the_store_and_from_gossip(seconds, gossip, exp
     [("none", Verdict.ALIVE), ("suspects", Verdict.SUSPECTED), ("is broken", Verdict.DOWN)],
 )
 def test_without_check_ins_gossip_decides(gossip, expected):
-    assert verdict(member("a"), NOW_MS, **GOSSIP[gossip]) is expected
+    assert verdict(member("a", check_in_ms=0), NOW_MS, **GOSSIP[gossip]) is expected
     assert verdict(silent_for(60), store_works=False, **GOSSIP[gossip]) is expected
 
 

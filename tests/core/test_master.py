@@ -401,10 +401,13 @@ def test_a_bake_time_begins_by_the_stores_clock_if_the_masters_clock_is_slow():
 
 
 def baking():
-    """All have got the version, and it bakes for an hour."""
+    """All have got the version, and it bakes for an hour. Only gossip judges the members."""
     strategy = Strategy(bake_ms=3_600_000, on_unhealthy=OnUnhealthy.ALL)
     work = TurnProgress("3.10", V("2.0"), V("1.0"), TurnStep.UNDRAIN, TurnState.ENDED)
-    members = [member(name, "2.0", turn_progress=work, joined_at_ms=900_000) for name in "ab"]
+    members = [
+        member(name, "2.0", turn_progress=work, joined_at_ms=900_000, check_in_ms=0)
+        for name in "ab"
+    ]
     rollout = Rollout("3.9", V("2.0"), "ann", "new", 1000, strategy)
     return snapshot(record(rollout=rollout, upgrade=UpgradeInProgress("1.0", 1)), *members)
 
@@ -413,7 +416,7 @@ def wakes_s(effects):
     return [one.at_s for one in effects if isinstance(one, SetTimer) and one.timer is Timer.DECIDE]
 
 
-def test_a_member_of_an_older_release_is_judged_by_gossip_alone():
+def test_a_member_without_check_ins_is_judged_by_gossip_alone():
     witness = Witness()
     master, effects = began(baking(), witness=witness)
     assert wakes_s(effects)[0] > 3000

@@ -35,6 +35,7 @@ from peerupgrade.core.messages.packets import Digest, Update
 from peerupgrade.core.messages.replies import Admitted, Attached, Conflict, Failed, Refused
 from peerupgrade.core.messages.requests import Admit, Attach, Exclude, Leave
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import Probation
 from tests.core.bench import Bench
@@ -620,7 +621,7 @@ def test_a_new_node_below_the_floor_is_refused_in_a_probation():
 def test_a_new_node_that_cannot_read_the_oldest_data_is_refused():
     store = formed("2.0")
     store.record = replace(store.record, data=V("1.0"))
-    admit = Admit("a", "t", (), 0, "", 1, V("3.0"), V("2.0"))
+    admit = Admit("a", "t", (), 0, "", 1, V("3.0"), V("2.0"), highest_level=HIGHEST_LEVEL)
     reply = Bench(store).do(admit)
     assert isinstance(reply, Refused)
     assert reply.rule == "lowest_above_data"

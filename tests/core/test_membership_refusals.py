@@ -8,6 +8,7 @@ from peerupgrade.core.messages.effects import Switch
 from peerupgrade.core.messages.inputs import BroadcastReceived, InstalledChanged
 from peerupgrade.core.messages.replies import Conflict, Fenced, NotMember, Refused, Unverified
 from peerupgrade.core.messages.requests import Admit, Claim, Commit, Exclude, SetHold
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.refusals import refusal_error
 from tests.core.bench import Bench
@@ -41,7 +42,7 @@ def test_another_token_of_the_same_epoch_writes_nothing():
 
 def test_a_commit_is_refused_after_a_member_has_joined():
     bench, commit_ = mastered()
-    bench.do(Admit("b", "t", (), 0, "", 1, V("1.0"), V("0")))
+    bench.do(Admit("b", "t", (), 0, "", 1, V("1.0"), V("0"), highest_level=HIGHEST_LEVEL))
     assert isinstance(bench.do(commit_), Conflict)
     assert bench.store.record.acting == V("1.0")
 

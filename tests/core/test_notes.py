@@ -4,7 +4,7 @@ import pytest
 
 from peerupgrade.core.model import notes
 from peerupgrade.core.model.member import Health, HealthState
-from peerupgrade.core.model.notes import HealthWait, SwitchFailure, SwitchObstacle, read_failure
+from peerupgrade.core.model.notes import SwitchFailure, SwitchObstacle, read_failure
 
 
 @pytest.mark.parametrize(
@@ -27,15 +27,14 @@ def test_an_empty_failure_is_none():
 @pytest.mark.parametrize(
     ("note", "wait"),
     [
-        ("errors has 2 of 3 samples", HealthWait.SAMPLES),
-        ("errors has 2 of 3 samples (no samples)", None),
-        ("it waits for its bake_s, which needs a master with protocol level 4", HealthWait.BAKE),
-        ("", None),
+        ("errors has 2 of 3 samples", True),
+        ("errors has 2 of 3 samples (no samples)", False),
+        ("", False),
     ],
 )
 def test_the_note_of_an_unknown_health(note, wait):
-    assert Health(HealthState.UNKNOWN, note).waits_for is wait
-    assert Health(HealthState.UNHEALTHY, note).waits_for is None
+    assert Health(HealthState.UNKNOWN, note).awaits_samples is wait
+    assert Health(HealthState.UNHEALTHY, note).awaits_samples is False
 
 
 @pytest.mark.parametrize(

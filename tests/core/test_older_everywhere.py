@@ -19,8 +19,8 @@ from peerupgrade.core.model.ways import Act, If
 from peerupgrade.core.planning.downgrade_plan import plan_downgrade
 from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.reasons.node_reasons import no_master
-from peerupgrade.core.rollout.downgrade import StartDowngrade, start_downgrade
 from peerupgrade.core.rollout.rollback import rollback_target
+from peerupgrade.core.rollout.rollback_command import StartDowngrade, start_downgrade
 from tests.core.builders import V, are_down, member, record, snapshot
 from tests.core.rollouts import NOW_MS, health, refused
 from tests.support.values import replace

@@ -11,10 +11,10 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.planning.downgrade_plan import plan_downgrade
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.commands import AbortRollout, apply_command
-from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.members import unfinished_names
 from peerupgrade.core.rollout.offers import carry_out
 from peerupgrade.core.rollout.rollback import rollback_target
+from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, are_down, member, record, snapshot
 from tests.support.values import replace
@@ -51,7 +51,7 @@ UNFINISHED = {
     "only preparing": (view(OLD, rollout=replace(TO_2, prepare_only=True)), ""),
     "baking": (view(UPGRADED, NEW, rollout=replace(TO_2, strategy=Strategy(bake_ms=9))), "ab"),
     "on probation": (view(UPGRADED, NEW, rollout=replace(TO_2, on_probation=True)), "ab"),
-    "of an older master": (view(UPGRADED, OLD, rollout=replace(TO_2, last_good=None)), "a"),
+    "without a good release": (view(UPGRADED, OLD, rollout=replace(TO_2, last_good=None)), "a"),
     "running in a hold": (view(UPGRADED, OLD, acting="1.0", hold=HOLD, rollout=TO_2), "a"),
     "aborted": (view(UPGRADED, OLD, rollout_end=ended(aborted=True)), "a"),
     "aborted at level 1": (view(UPGRADED, OLD, level=1, rollout_end=ended(aborted=True)), "a"),

@@ -44,8 +44,7 @@ def test_the_risk_names_the_collections_that_a_job_cannot_write_in_full():
     job = "a job that runs while the cluster acts at 1.0"
     assert jobs(unwritable=("tags",)).risk == f"{job} fails if it writes to 'tags'"
     assert jobs(unwritable=("tags",), downgraded=("notes",)).risk == (
-        f"{job} fails if it writes to 'tags', and loses new fields, uncounted, if it writes to"
-        " 'notes'"
+        f"{job} fails if it writes to 'tags', and fails if it writes a new field to 'notes'"
     )
 
 
@@ -79,7 +78,6 @@ def test_the_remedy_fits_the_situation(changes, words):
         ([member("a", backlogs=("notes",)), reader("b", "1.0", "0")], {"0": 1}, {"notes": True}),
         ([], {"0": 1}, {"notes": False}),
         ([member("a", backlogs=())], {"0": 1}, {"notes": False}),
-        ([reader("a", "2.0", "0")], {"0": 1}, {"notes": False}),
         ([reader("a", "2.0", "0", backlogs=())], {"0": 1}, {}),
         ([], {"0": 1, "1.0": 1}, {}),
     ],

@@ -71,8 +71,6 @@ CASES = {
     # An outdated report decides nothing.
     "the store does not answer": (answer(live=False), WAITS),
     "the store may have lost writes": (answer(verified=False), WAITS),
-    "an older node says that by a blocker": (answer(fault("store_unverified")), WAITS),
-    "a node is not attached to the store": (answer(fault("not_attached")), WAITS),
     "an outdated report shows a pause": (
         answer(live=False, rollout=replace(RUNS, pause=Hold())), WAITS),
     "the blockers are not known": (answer(blockers=None), SUCCEEDS),
@@ -124,10 +122,6 @@ CASES = {
     "it is in doubt, and something else fails": (answer(fault("other"), **IN_DOUBT), WAITS),
     "it is only long": (
         answer(fault("migration", evidence="it failed: once"), migration_in_doubt=False), SUCCEEDS),
-    "an older node says that it has failed": (
-        answer(fault("migration", evidence="backfill failed: no table")), UNMIGRATED),
-    "an older node says that it is paused": (
-        answer(fault("migration", evidence="backfill is paused")), SUCCEEDS),
 }  # fmt: skip
 
 

@@ -18,7 +18,6 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.migration_notes import NoteState
-from peerupgrade.core.model.record import CompletedUpgrade
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers, hook_blockers, raise_blockers
 from tests.core.builders import V, member, record, snapshot
@@ -160,12 +159,6 @@ def test_without_lost_writes_every_hook_of_a_job_may_run():
         ({"migrated": V("2.0")}, None),
         ({"first_migrated_from": V("1.0")}, V("1.0")),
         ({"first_migrated_from": V("1.0"), "migrated": V("2.0")}, V("2.0")),
-        ({"completion": CompletedUpgrade("1.5", "2.0", 1, 2)}, V("1.5")),
-        ({"completion": CompletedUpgrade("1.5", "2.0", 1, 2), "verification": 7}, None),
-        (
-            {"completion": CompletedUpgrade("1.5", "2.0", 1, 2), "first_migrated_from": V("1")},
-            V("1"),
-        ),
     ],
 )
 def test_the_store_vouches_only_for_upgrades_that_it_has_recorded_in_full(changes, since):

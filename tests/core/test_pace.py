@@ -21,10 +21,10 @@ def test_it_stays_within_limits():
     pace = Pace()
     for _ in range(100):
         pace.pause_s(10, 0.0, SLOW)
-    assert (pace.rate_per_s, pace.share_documents) == (200, 10)
+    assert (pace.rate_per_s, pace.batch_documents) == (200, 10)
     for _ in range(100):
         pace.pause_s(10, 0.0, REST)
-    assert pace.share_documents == 500
+    assert pace.batch_documents == 500
     assert pace.pause_s(10, 0.1, REST) == 0.0
 
 
@@ -35,4 +35,4 @@ def test_without_measurements_it_works_a_third_of_the_time():
 def test_full_pace_never_pauses():
     pace = Pace(full=True)
     assert pace.pause_s(10, 0.01, SLOW) == 0.0
-    assert pace.share_documents == 500
+    assert pace.batch_documents == 500

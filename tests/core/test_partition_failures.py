@@ -17,7 +17,7 @@ from peerupgrade.core.messages.replies import (
     Imported,
     MemberRead,
     Moved,
-    NoShare,
+    NoBatch,
     NothingToConvert,
     NotMember,
     Refused,
@@ -170,8 +170,8 @@ def test_a_cursor_tells_when_a_scan_has_reached_other_partitions(cursor, followi
 @pytest.mark.parametrize(
     ("asked", "replies"),
     [
-        (CONVERT, [NoShare("taken")]),
-        (CONVERT, [STALE, *renewal(), NoShare("taken")]),
+        (CONVERT, [NoBatch("taken")]),
+        (CONVERT, [STALE, *renewal(), NoBatch("taken")]),
         (CONVERT, [NothingToConvert(), *renewal(), NothingToConvert()]),
         (CONVERT, [STALE, view(), DOWN]),
         (Audit("token", 3, "notes 0", "2.0", 10), [Audited(True, 0)]),

@@ -15,6 +15,7 @@ from peerupgrade.core.messages.requests import Admit
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, ProcessReport, Slot
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import CompletedUpgrade, UpgradeInProgress
@@ -31,6 +32,7 @@ from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons import node_reasons
 from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.errors import UnknownMemberError
 from tests.core.builders import V, are_down, member, record, snapshot
 from tests.support.values import replace
 
@@ -143,7 +145,7 @@ def test_the_order_is_that_of_the_batches_without_skipped_members():
     ]
     assert names(plan.order) == ["d", "e", "a", "b"]
     assert (plan.skipped, plan.strategy, plan.done) == (("c",), strategy, ())
-    with pytest.raises(KeyError):
+    with pytest.raises(UnknownMemberError):
         planned(view, skip=("z",))
 
 
@@ -496,7 +498,9 @@ def test_admission_by_versions(now, installed, lowest, rule, newcomer, old):
 def test_the_forecast_agrees_with_the_store(now, installed, lowest, is_member):
     known = {"n": member("n", "2.0", token="t")} if is_member else {}
     step = Transaction(StoreState(record=now, members=dict(known)), 1_000_000, "server")
-    reply = admit(step, Admit("n", "t", (), 1, "g", 9, V(installed), V(lowest)))
+    reply = admit(
+        step, Admit("n", "t", (), 1, "g", 9, V(installed), V(lowest), highest_level=HIGHEST_LEVEL)
+    )
     found = can_deploy(snapshot(now, *known.values()), V(installed), V(lowest))
     entry = found.member if is_member else found.newcomer
     match reply:

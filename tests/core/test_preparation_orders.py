@@ -16,6 +16,7 @@ from tests.core.builders import V, are_down, member
 from tests.core.rollouts import NOW_MS, at, brought, health, rollout, turn, view
 from tests.support.values import replace
 
+PROBED = {"asks_version": True}  # a version probe would notice if the newer code went on serving
 ROLLBACK = rollout(rollback=True)
 
 
@@ -54,18 +55,20 @@ def test_an_upgrade_stays_paused_when_the_member_that_failed_to_prepare_goes_dow
         pytest.param(prepare_step("2.0"), {"a"}, id="has failed for the new release"),
     ],
 )
-def test_a_member_that_has_had_the_good_release_tries_to_prepare_it_once(last, unprepared):
-    shown = view(brought("a", prepares=True, preparation=last), rollout=ROLLBACK)
+def test_a_probed_member_that_has_had_the_good_release_tries_to_prepare_it_once(last, unprepared):
+    shown = view(brought("a", prepares=True, preparation=last, **PROBED), rollout=ROLLBACK)
     assert unprepared_names(shown) == unprepared
 
 
 @pytest.mark.parametrize(
     ("how", "may_lack"),
     [
-        ({"turn_progress": at(TurnStep.UNDRAIN, TurnState.ENDED)}, False),
-        ({"turn_progress": at(TurnStep.UNDRAIN, TurnState.ENDED, before=V("0.9"))}, True),
-        ({"preparation": prepare_step("1.0", has_had=True)}, False),
-        ({"preparation": prepare_step("2.0", TurnState.ENDED, has_had=True)}, True),
+        ({"turn_progress": at(TurnStep.UNDRAIN, TurnState.ENDED)}, True),
+        ({"preparation": prepare_step("1.0", has_had=True)}, True),
+        (PROBED | {"turn_progress": at(TurnStep.UNDRAIN, TurnState.ENDED)}, False),
+        (PROBED | {"turn_progress": at(TurnStep.UNDRAIN, TurnState.ENDED, before=V("0.9"))}, True),
+        (PROBED | {"preparation": prepare_step("1.0", has_had=True)}, False),
+        (PROBED | {"preparation": prepare_step("2.0", TurnState.ENDED, has_had=True)}, True),
         ({"health": health(), "preparation": prepare_step("1.0")}, False),
         ({"health": health()}, True),
     ],

@@ -1,7 +1,7 @@
 """The provisional behaviour of the next version, before the acting version rises.
 
 Tests peerupgrade.core.raising.probation and peerupgrade.core.model.record together. The scenarios
-are in tests/lab/sim/test_probation.py.
+are in tests/simulated/test_probation.py.
 """
 
 from peerupgrade.core.explain.why import find_blockers

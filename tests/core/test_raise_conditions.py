@@ -9,6 +9,7 @@ from peerupgrade.core.model.record import Setback, UpgradeInProgress
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.raising.acting import Decision, DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.ahead import raise_ahead
+from peerupgrade.core.raising.anonymous_wait import witnesses_heard_at_ms
 from peerupgrade.core.raising.blockers import (
     are_hooks_blocked,
     has_settled,
@@ -18,7 +19,6 @@ from peerupgrade.core.raising.blockers import (
 )
 from peerupgrade.core.raising.probation import probation_ends_at_ms, withdrawal_blockers
 from peerupgrade.core.raising.undisturbed import blamed_members
-from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from tests.core.builders import V, member, record, snapshot
 from tests.core.programs import PROBATION, before, having, subjects
 from tests.core.rollouts import UNKNOWN, at, brought, rollout, turn
@@ -60,13 +60,17 @@ def test_without_members_nothing_rises_or_is_completed_and_a_floor_is_withdrawn(
     assert blocked(BEGUN) == [("no_serving_member", "")]
 
 
+def decide_after_notes(one):
+    return decide(decide(BEGUN, one).record, one)
+
+
 def test_the_floor_notes_only_the_hooks_of_this_raise():
     hooks = before(), before("past", "1.0"), before("later", "3.0")
-    assert decide(BEGUN, having("a", *hooks)).record.announced_steps == HOOKS
+    assert decide_after_notes(having("a", *hooks)).record.announced_steps == HOOKS
 
 
 def test_failing_probes_let_the_floor_rise_only_for_a_before_hook():
-    assert decide(BEGUN, having("a", before(), health=WAITS)).kind is DecisionKind.FLOOR
+    assert decide_after_notes(having("a", before(), health=WAITS)).kind is DecisionKind.FLOOR
     assert decide(BEGUN, replace(NEW, health=WAITS)) is None
     optional = replace(WAITS, required=False)
     assert decide(BEGUN, replace(NEW, health=optional)).kind is DecisionKind.FLOOR

@@ -7,7 +7,7 @@ from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.record import BackConversion
 from peerupgrade.core.model.ways import Act
 from peerupgrade.core.rollout.commands import AbortRollout, RetryNode, StartRollout, apply_command
-from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member
 from tests.core.rollouts import rollout, turn, view

@@ -48,7 +48,7 @@ from tests.core.builders import member, record, snapshot
 from tests.support.values import replace
 
 CHANGE = Repartition(before=1, to=3, by="ann", reason="", at_ms=1, revision=10)
-ANNOUNCED = record(level=2, repartition=CHANGE)
+ANNOUNCED = record(repartition=CHANGE)
 CLOSED = replace(ANNOUNCED, layout=1, revision=11)
 MOVING = replace(ANNOUNCED, layout=2, partitions=3, revision=12)
 ENDED = replace(MOVING, repartition=None, revision=13)
@@ -121,10 +121,9 @@ def test_conversions_and_downgrades_wait_for_the_end():
     ("the_record", "partitions", "why"),
     [
         (record(None), 3, "has not formed"),
-        (record(), 3, "protocol level 1"),
-        (record(level=2), 1, "already has 1"),
+        (record(), 1, "already has 1"),
         (ANNOUNCED, 4, "already being moved to 3"),
-        (record(level=2, downgrade=Downgrade(V("0.9"), "ann", "", 1)), 3, "a downgrade to 0.9"),
+        (record(downgrade=Downgrade(V("0.9"), "ann", "", 1)), 3, "a downgrade to 0.9"),
     ],
 )
 def test_a_change_that_is_impossible_is_refused(the_record, partitions, why):
@@ -135,7 +134,7 @@ def test_a_change_that_is_impossible_is_refused(the_record, partitions, why):
 @pytest.mark.parametrize("partitions", [0, 1025])
 def test_the_number_has_limits(partitions):
     with pytest.raises(ConfigError, match="use 1 to 1024") as refused:
-        change_partitions(snapshot(record(level=2)), ChangePartitions(partitions, "ann"))
+        change_partitions(snapshot(record()), ChangePartitions(partitions, "ann"))
     assert refused
 
 
@@ -148,7 +147,7 @@ class Servers(MemoryCluster):
     def __init__(self):
         super().__init__(lambda: 50_000)
         self.state.members = {"a": member("a")}
-        self.enter(record(level=2))
+        self.enter(record())
 
     def enter(self, the_record):
         """Commit a record."""
@@ -324,7 +323,7 @@ def test_failed_records_are_resolved_before_or_afterwards(servers):
 def test_partitions_with_records_of_a_forgotten_move_are_not_used_again(servers):
     servers.enter(MOVING)
     servers.move()
-    servers.enter(record(level=2))  # the store has lost the move
+    servers.enter(record())  # the store has lost the move
     command = ChangePartitions(3, "ann")
     refused = servers.execute(change_partitions(servers.execute(ReadSnapshot()).snapshot, command))
     assert refused.rule == "partitions_in_use"

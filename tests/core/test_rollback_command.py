@@ -12,17 +12,17 @@ from peerupgrade.core.model.snapshot import RefusedRelease
 from peerupgrade.core.model.ways import Act
 from peerupgrade.core.planning.downgrade_plan import plan_downgrade
 from peerupgrade.core.rollout.commands import apply_command
-from peerupgrade.core.rollout.downgrade import (
-    StartDowngrade,
-    as_rollback,
-    refused_as_old,
-    rollout_obstacles,
-)
 from peerupgrade.core.rollout.rollback import (
     failing_with_older,
     rejected_after,
     rollback_target,
     with_last_good,
+)
+from peerupgrade.core.rollout.rollback_command import (
+    StartDowngrade,
+    as_rollback,
+    refused_as_old,
+    rollout_obstacles,
 )
 from peerupgrade.core.rollout.turns import is_stopped
 from tests.core.builders import V, member, snapshot
@@ -67,13 +67,11 @@ def test_the_acting_version_falls_later_if_a_node_must_prepare():
 
 
 @pytest.mark.parametrize(
-    ("changes", "level", "skip"),
-    [({}, 3, ()), ({"ephemeral": True}, 4, ()), ({}, 4, ("a",))],
-    ids=["an older master could not wait", "a container", "skipped"],
+    ("changes", "skip"), [({"ephemeral": True}, ()), ({}, ("a",))], ids=["a container", "skipped"]
 )
-def test_the_acting_version_falls_at_once_if_no_preparation_can_be_awaited(changes, level, skip):
+def test_the_acting_version_falls_at_once_if_no_preparation_can_be_awaited(changes, skip):
     members = member("a", "2.0", prepares=True, **changes), member("b", "2.0")
-    request = apply_command(cluster(*members, acting="2.0", level=level), back_to(skip=skip))
+    request = apply_command(cluster(*members, acting="2.0"), back_to(skip=skip))
     assert request.downgrade.version == V("1.0")
 
 
@@ -98,11 +96,6 @@ def test_an_ended_rollout_is_reopened_only_to_repair_a_partial_install(other, is
     last = ended(aborted=True, last_good=V("1.5"))
     begun = apply_command(cluster(brought("a"), other, rollout_end=last), back_to("1.5")).rollout
     assert (begun.downgrade, begun.rollback) == (is_downgrade, not is_downgrade)
-
-
-def test_a_completed_rollback_is_not_reopened_at_a_level_without_downgrades():
-    shown = cluster(member("a"), rollout_end=ended(rollback=True), level=2)
-    assert "nothing_to_do" in [found.rule for found in rollout_obstacles(shown, back_to())]
 
 
 def test_a_rollout_is_not_rolled_back_to_its_own_release():
@@ -150,8 +143,7 @@ def test_a_requested_downgrade_is_decided_first(version, installed):
 
 def test_containers_go_back_only_after_the_acting_version_has_fallen():
     found = obstacle(cluster(member("a", "2.0", ephemeral=True), acting="2.0"), back_to())
-    assert str(found.ways[0]).startswith("run `peerupgrade rollback 1.0`")
-    assert "`peerupgrade downgrade start 1.0`), then roll back" in str(found.ways[0])
+    assert str(found.ways[0]).startswith("run `peerupgrade rollback 1.0`, then roll back")
 
 
 def test_there_is_nothing_to_do_if_all_nodes_but_the_containers_are_skipped():
@@ -242,7 +234,7 @@ def test_a_plan_names_the_ended_rollout_that_has_done_the_same(last):
     ],
     ids=["replaced", "broken since", "beside a late node", "build of the acting version"],
 )
-def test_the_members_show_the_good_release_if_an_older_master_has_dropped_it(members, good):
+def test_the_members_show_the_good_release_if_the_rollout_lacks_it(members, good):
     assert rollback_target(cluster(*members, rollout=rollout())).text == good
 
 

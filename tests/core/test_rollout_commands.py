@@ -27,7 +27,7 @@ from peerupgrade.core.rollout.commands import (
 )
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.transitions import rollout_decision
-from peerupgrade.errors import ConfigError, RefusedError
+from peerupgrade.errors import ConfigError, RefusedError, UnknownMemberError
 from tests.core.builders import V, member, next_member, record, snapshot
 from tests.core.rollouts import (
     NOW_MS,
@@ -56,7 +56,7 @@ def test_a_rollout_starts_once_and_only_if_it_is_needed():
     assert request.rollout == begun
     without = apply_command(shown, StartRollout(V("2.0"), "ann", skip=("b",)))
     assert without.rollout.skipped == ("b",)
-    with pytest.raises(KeyError):
+    with pytest.raises(UnknownMemberError):
         apply_command(shown, StartRollout(V("2.0"), "ann", skip=("nobody",)))
     assert refused(shown, StartRollout(V("1.0"), "ann")) == "nothing_to_do"
     assert refused(shown, StartRollout(V("0.9"), "ann")) == "installed_below_acting"
@@ -113,7 +113,7 @@ def test_a_retry_needs_a_failed_step_and_ends_its_pause():
     assert refused(view(member("a", turn_progress=at()), rollout=paused), RetryNode("a", "x")) == (
         "nothing_to_retry"
     )
-    with pytest.raises(KeyError):
+    with pytest.raises(UnknownMemberError):
         apply_command(view(stopped, rollout=paused), RetryNode("nobody", "ann"))
 
 
@@ -127,7 +127,7 @@ def test_resuming_needs_a_pause_and_no_failed_step():
 def test_a_member_skipped_in_time_is_not_upgraded():
     request = apply_command(view(member("a"), member("b")), SkipNode("a", "ann"))
     assert (request.rollout.skipped, request.rollout.turns) == (("a",), ())
-    with pytest.raises(KeyError):
+    with pytest.raises(UnknownMemberError):
         apply_command(view(member("a")), SkipNode("nobody", "ann"))
 
 

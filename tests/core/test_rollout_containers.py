@@ -9,10 +9,10 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.rollout.commands import StartRollout, StartTask
-from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.members import pending_names
 from peerupgrade.core.rollout.order import next_members
 from peerupgrade.core.rollout.progress import rollout_states, rollout_view
+from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from tests.core.builders import V, member
 from tests.core.rollouts import NOW_MS, brought, names, refused, rollout, view
 
@@ -52,7 +52,7 @@ def test_containers_do_not_enlarge_a_percentage(share):
     assert names(next_members(mixed, NOW_MS)) == ["a"]
 
 
-def test_a_container_that_an_older_master_has_upgraded_is_rolled_back():
+def test_a_container_that_has_had_a_turn_is_rolled_back():
     back = view(brought("a", ephemeral=True), container("b"), rollout=rollout(rollback=True))
     assert pending_names(back) == {"a"}
     assert rollout_states(back) == {"waiting": 1}

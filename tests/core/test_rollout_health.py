@@ -18,8 +18,7 @@ from peerupgrade.core.rollout.commands import AbortRollout, ResumeRollout, SkipN
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.transitions import rollout_decision
-from peerupgrade.lab.invariants import no_raise_while_rollout_holds
-from tests.core.builders import V, are_down, member, next_member, record
+from tests.core.builders import V, are_down, member, next_member, record, with_dead
 from tests.core.rollouts import (
     BY,
     HEALTHY,
@@ -39,6 +38,7 @@ from tests.core.rollouts import (
     turn,
     view,
 )
+from tests.sim.invariants import no_raise_while_rollout_holds
 from tests.support.values import replace
 
 # --- health ---------------------------------------------------------------------------------------
@@ -172,7 +172,7 @@ def test_an_upgraded_member_that_becomes_unreachable_pauses_the_rollout():
     assert (
         rollout_decision(shown, NOW_MS, (), are_down({"a"}, Verdict.SUSPECTED)) is None
     )  # it may yet answer
-    step = rollout_decision(shown, NOW_MS, (), are_down({"a", "c"}))
+    step = rollout_decision(with_dead(shown, "ac"), NOW_MS, (), are_down({"a", "c"}))
     assert step.inputs == "a was upgraded to 2.0, and became unreachable"
     paused = replace(shown, record=step.record)
     assert told(paused, {"a"}) == [("unhealthy_after", "a", step.inputs)]

@@ -38,7 +38,7 @@ def test_a_member_that_has_left_during_its_turn_is_not_listed():
     assert rollout_names(view(member("b"), rollout=rollout(turn("a")))) == {"b"}
 
 
-def test_an_ephemeral_node_is_listed_if_an_older_master_has_given_it_a_turn():
+def test_an_ephemeral_node_is_listed_if_it_has_had_a_turn():
     members = [member(name, ephemeral=True) for name in "ab"]
     assert rollout_names(view(*members, rollout=rollout(turn("a")))) == {"a"}
 

@@ -131,7 +131,7 @@ def test_there_is_nothing_to_roll_back_once_the_upgraded_nodes_were_replaced():
     assert refusal(shown, ROLL_ALL_BACK).rule == "nothing_to_roll_back"
 
 
-def test_a_late_rollback_names_what_a_node_had_if_an_older_master_noted_no_good_release():
+def test_a_late_rollback_names_what_a_node_had_if_no_good_release_was_noted():
     error = refusal(idle(brought("a"), acting="2.0", rollout_end=ended()), ROLL_ALL_BACK)
     assert error.message == "a had 1.0, but the cluster now acts at 2.0"
 

@@ -320,7 +320,7 @@ def test_a_step_without_a_report_becomes_urgent(gossip, unreachable, progress, i
     shown = view(long, slots=["a"], rollout=rollout(turn()))
     (_, step) = find_blockers(shown, NOW_MS + 3_600_000, are_down(set(unreachable)))
     assert step.is_urgent == ("can reach the store" in step.remedy) == is_urgent
-    assert "no action" not in step.remedy
+    assert ("no action" in step.remedy) == bool(progress.note)
     assert step.in_progress  # it may just be slow, so a fleet goes on waiting
 
 

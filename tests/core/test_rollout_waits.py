@@ -23,7 +23,6 @@ from peerupgrade.core.rollout.timing import (
 from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import V, are_down, member, record, snapshot
 from tests.core.rollouts import NOW_MS, brought, health, rollout, turn, view
-from tests.support.values import replace
 
 MINUTE_MS = 60_000
 PAUSE = Hold("ann", "lunch", 7000)
@@ -75,14 +74,6 @@ def test_a_rollout_stays_open_only_for_a_suspected_member_that_it_has_upgraded(s
     shown = view(brought("a"), member("b", "2.0"))
     decision = rollout_decision(shown, NOW_MS, (), are_down(suspect, Verdict.SUSPECTED))
     assert (decision and decision.kind) is (DecisionKind.ROLLOUT_ENDED if has_ended else None)
-
-
-def test_the_good_release_is_noted_again_before_a_single_member_goes_back():
-    """A master of an older release has dropped the note, and the members had more than 1.0."""
-    done = brought("a").turn_progress
-    upgraded = member("a", "2.0", turn_progress=replace(done, before=V("1.5")))
-    how = rollout(rolling_back=("a",), skipped=("a",), failed=("a",), failures=1)
-    assert decide(upgraded, member("b", "1.5"), how=how).record.rollout.last_good == V("1.5")
 
 
 @pytest.mark.parametrize("rollback", [False, True])

@@ -5,9 +5,9 @@ import pytest
 from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.messages.replies import (
     Audited,
-    NoShare,
+    Batch,
+    NoBatch,
     NothingToConvert,
-    Share,
     Stale,
     Written,
 )
@@ -39,13 +39,13 @@ def put(state, key, format_="2.0", raised=8, origin=ORIGIN):
     return ask(state, Write(replace(origin, raised_revision=raised), "notes", (change,)))
 
 
-def convert(state, share=None, *, payload=b"converted", count=2):
+def convert(state, batch=None, *, payload=b"converted", count=2):
     done = (
-        tuple(Conversion(key, one.format, one.stamp, payload) for key, one in share.documents)
-        if share
+        tuple(Conversion(key, one.format, one.stamp, payload) for key, one in batch.documents)
+        if batch
         else ()
     )
-    at, then = (share.start, share.end) if share else ("", "")
+    at, then = (batch.start, batch.end) if batch else ("", "")
     return ask(state, Convert(ORIGIN, "notes", "2.0", at, then, done, count))
 
 
@@ -64,10 +64,10 @@ def test_a_write_of_a_former_member_is_refused(state):
 
 
 def test_a_record_written_in_the_meantime_is_not_converted(state):
-    share = convert(state)
+    batch = convert(state)
     put(state, "x")
     put(state, "x", "1.0")  # even if it is in the format in which it was read
-    convert(state, share)
+    convert(state, batch)
     assert state.collections["notes"].documents["x"].payload == b"new"
 
 
@@ -77,13 +77,13 @@ def test_nothing_is_converted_before_all_members_have_settled(state):
 
 
 def test_the_checkpoint_advances_with_the_work(state):
-    """Whoever took a share and died has converted nothing: its successor gets it again."""
+    """Whoever took a batch and died has converted nothing: its successor gets it again."""
     first = convert(state)
-    assert isinstance(first, Share)
+    assert isinstance(first, Batch)
     assert [key for key, _ in convert(state).documents] == [key for key, _ in first.documents]
-    while isinstance(first, Share):
+    while isinstance(first, Batch):
         first = convert(state, first)
-    assert first == NoShare("done")
+    assert first == NoBatch("done")
     assert set(formats(state).values()) == {"2.0"}
 
 

@@ -61,7 +61,6 @@ def test_a_switch_is_pending_while_it_is_under_way_or_nothing_holds_it(
     ("the_record", "only", "is_refused"),
     [
         (LOWERED, REFUSING, True),
-        (replace(LOWERED, level=3), REFUSING, False),
         (replace(LOWERED, downgraded_from=None), REFUSING, False),
         (LOWERED, replace(REFUSING, failure=""), False),
         (LOWERED, replace(REFUSING, installed=V("1.5")), False),

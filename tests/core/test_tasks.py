@@ -71,8 +71,6 @@ def test_what_a_task_cannot_do_is_refused():
         "nothing_to_roll_back"
     )
     assert refused(shown, StartTask("restart", "ann", skip=("a",))) == "nothing_to_do"
-    older = snapshot(record(), member("a", highest_level=2))
-    assert refused(older, StartTask("restart", "ann")) == "older_release"
     running = view(member("a"), rollout=TASK)
     assert refused(running, StartTask("restart", "ann")) == "rollout_under_way"
     assert refused(running, AbortRollout("ann", rollback=True)) == "nothing_to_roll_back"

@@ -69,14 +69,6 @@ def test_a_node_that_has_got_a_newer_version_meanwhile_keeps_it(state):
     assert version_replaced(GIVEN.rollout, progress) is None  # a rollback leaves it alone, too
 
 
-def test_a_rollback_whose_turns_do_not_say_so_installs_the_older_version():
-    back = replace(GIVEN, rollout=replace(GIVEN.rollout, version=V("3.0"), rollback=True))
-    made = walker(PersistedState("t", record=back), acknowledged=back)
-    made.membership.config = replace(made.membership.config, installed=V("3.0"))
-    (_, save) = made.reconcile(0.0)
-    assert save.state.turn_progress == TurnProgress("3.10", V("2.0"), V("3.0"))
-
-
 def test_a_turn_missing_on_the_disk_does_not_begin():
     assert walker(PersistedState("t", record=record())).reconcile(0.0) == []
 

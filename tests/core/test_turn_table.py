@@ -99,13 +99,8 @@ def test_a_task_keeps_a_release_that_was_installed_since_it_was_ordered():
     assert (work.version, work.before, work.step) == (V("1.5"), V("1.5"), DRAIN)
 
 
-@pytest.mark.parametrize(
-    ("order", "within"),
-    [(GO_BACK, {"downgrade": True}), (replace(GO_BACK, restores=False), {"rolling_back": ("a",)})],
-    ids=["a downgrade", "the rollback of one node by release 0.1"],
-)
-def test_a_newer_release_is_no_reason_to_leave_out_the_way_back(order, within):
-    work = saves(node(None, order, "2.0", within=within))
+def test_a_newer_release_is_no_reason_to_leave_out_a_downgrade():
+    work = saves(node(None, GO_BACK, "2.0", within={"downgrade": True}))
     assert (work.state, work.before) == (RUNNING, NEW)
 
 

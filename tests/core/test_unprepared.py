@@ -28,7 +28,7 @@ GO_BACK = turn(id="3.20", version=OLD, restores=True)
 ROLLBACK = rollout(rollback=True, last_good=OLD)
 PREPARES, IN_TURN = replace(ROLLBACK, preparing=(GO_BACK,)), replace(ROLLBACK, turns=(GO_BACK,))
 NOT_FOUND = back(PREPARE, FAILED, note="404")
-STUCK = brought("a", prepares=True, reports_probes=True, preparation=NOT_FOUND)
+STUCK = brought("a", prepares=True, preparation=NOT_FOUND)
 STUCK_IN_TURN = replace(STUCK, turn_progress=back(DRAIN, FAILED))
 WAIVE = RetryNode("a", "ann", unprepared=True)
 
@@ -74,16 +74,6 @@ def test_a_plain_retry_withdraws_the_waiver_of_its_node_only():
     assert apply_command(shown, RetryNode("a", "ann")).rollout.prepare_waived == ("b",)
 
 
-def test_an_older_node_needs_a_newer_master_that_has_yet_to_give_its_turn():
-    def shown(running, stuck, master):
-        older, newer = replace(stuck, reports_probes=False), member("b", reports_probes=True)
-        return view(older, newer, rollout=running, master=master)
-
-    assert apply_command(shown(PREPARES, STUCK, "b"), WAIVE).rollout.prepare_waived == ("a",)
-    for hopeless in (PREPARES, STUCK, "a"), (PREPARES, STUCK, ""), (IN_TURN, STUCK_IN_TURN, "b"):
-        assert refused(shown(*hopeless), WAIVE) == "nothing_to_retry"
-
-
 def test_a_waiver_counts_only_for_going_back():
     waived = view(STUCK, rollout=replace(ROLLBACK, prepare_waived=("a",)))
     assert (unprepared_names(waived), may_lack_release(waived.record, STUCK)) == (set(), False)
@@ -125,21 +115,19 @@ def test_an_unprepared_release_that_has_not_come_up_gets_a_second_turn(running, 
 
 
 def test_the_end_of_a_rollback_names_the_nodes_whose_files_nothing_has_checked():
-    def done(name, installed="1.0", reports_probes=True, **work):
+    def done(name, installed="1.0", **work):
         work = back(UNDRAIN, ENDED, **work)
-        return member(name, installed, turn_progress=work, reports_probes=reports_probes)
+        return member(name, installed, turn_progress=work)
 
     members = [
         done("a", is_unprepared=True),
         done("b", skipped_prepare=True),
-        done("older", reports_probes=False),
         done("prepared"),
-        done("prepared-older", reports_probes=False),
         done("earlier", is_unprepared=True, turn="2.5"),
     ]
-    running = replace(ROLLBACK, prepare_waived=("older", "prepared"))
+    running = replace(ROLLBACK, prepare_waived=("prepared",))
     ended = rollout_decision(view(*members, rollout=running), NOW_MS, ()).record.rollout_end
-    assert ended.unprepared == ("a", "b", "older")
+    assert ended.unprepared == ("a", "b")
     upgraded = member("b", "2.0", turn_progress=at(UNDRAIN, ENDED, is_unprepared=True))
     others = done("a", "2.0", is_unprepared=True), upgraded
     assert restored_unprepared(view(*others, rollout=running)) == ()

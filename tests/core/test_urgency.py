@@ -55,11 +55,13 @@ def test_a_check_that_collects_samples_is_normal_progress(sample, unreachable, n
 
 
 @pytest.mark.parametrize(("age_ms", "offered"), [(1000, False), (60_000, True)])
-def test_without_gossip_a_step_that_has_just_begun_is_no_reason_to_exclude(age_ms, offered):
+def test_without_gossip_and_check_ins_a_step_that_has_just_begun_is_no_reason_to_exclude(
+    age_ms, offered
+):
     turn = Turn("3.10", "a", V("2.0"), 2000)
     rollout = Rollout("3.9", V("2.0"), "ops", "", 1000, Strategy(), turns=(turn,))
     running = TurnProgress(turn.id, V("2.0"), V("1.0"), TurnStep.INSTALL, TurnState.RUNNING)
-    installing = member("a", turn_progress=running, changed_at_ms=NOW_MS - age_ms)
+    installing = member("a", turn_progress=running, changed_at_ms=NOW_MS - age_ms, check_in_ms=0)
     found = find_blockers(snapshot(record(rollout=rollout), installing), NOW_MS)
     shown = without_false_alarms(found, NOW_MS)
     assert any("exclude" in one.remedy for one in shown) == offered

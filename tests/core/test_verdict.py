@@ -64,9 +64,6 @@ VERDICTS = {
     "a fault concerns no node": (
         {"blockers": [replace(HOLD, urgent=True)]},
         "urgent", "Action needed: ann holds", "Action needed"),
-    "an older node does not say what is urgent": (
-        {"blockers": [replace(BAKE, urgent=None), replace(FAILED, urgent=None)]},
-        "urgent", "Action needed: install failed on b", "Action needed for b"),
     "a job fails behind a routine wait": (
         {"blockers": [BAKE], "failed_jobs": ("sweep fails",)},
         "urgent", "Action needed: sweep fails", "Action needed: sweep fails"),
@@ -248,15 +245,6 @@ def test_only_five_variants_of_a_blocker_are_told_and_a_remedy_is_not_applied_to
 def test_the_times_of_equal_blockers_become_a_range():
     blockers = [failed_on(f"n{at}", text=f"silent for {at} s of 9 s") for at in (2, 1)]
     assert assessed(blockers).blockers[0].evidence == "silent for 1 to 2 s of 9 s on n1 and n2"
-
-
-def test_the_words_of_an_older_node_are_kept_and_the_other_names_follow():
-    blockers = [
-        failed_on(name, plural="", ways=(), remedy=f"retry {name}") for name in ("n1", "n2")
-    ]
-    (concern,) = assessed(blockers).blockers
-    assert concern.evidence == "install failed on n1; the same holds for n2"
-    assert concern.remedy == "retry n1; the same advice applies to n2"
 
 
 def warnings(members, blockers=(), findings=(), **more):

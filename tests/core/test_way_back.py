@@ -48,25 +48,29 @@ def test_a_rollback_orders_its_own_release_to_be_prepared(state):
         (newer("a", LOST), False),
         (newer("a", result()), False),  # it has prepared the bad release
         (newer("a", replace(LOST, state=TurnState.ENDED)), True),
-        (newer("a", replace(LOST, has_had=True)), True),
-        (newer("a", turn_progress=UPGRADED), True),  # an older agent would not stop a hanging step
-        (newer("a", LOST, turn_progress=UPGRADED), True),
+        (newer("a", replace(LOST, has_had=True)), False),
+        (newer("a", replace(LOST, has_had=True), asks_version=True), True),
         (newer("a", LOST, health=BROKEN), True),
         (member("a", installed="2.0"), True),
-        (newer("a", turn_progress=UPGRADED, reports_probes=True), False),
-        (newer("a", LOST, turn_progress=UPGRADED, reports_probes=True), False),
-        (newer("a", turn_progress=UPGRADED, reports_probes=True, health=BROKEN), True),
-        (newer("a", turn_progress=UPGRADED, reports_probes=True, asks_version=True), True),
-        (newer("a", turn_progress=UPGRADED, reports_probes=True, prepare_only_checks=True), True),
-        (newer("a", reports_probes=True, asks_version=True), False),
+        (newer("a", turn_progress=UPGRADED), False),
+        (newer("a", LOST, turn_progress=UPGRADED), False),
+        (newer("a", turn_progress=UPGRADED, health=BROKEN), True),
+        (newer("a", turn_progress=UPGRADED, asks_version=True), True),
+        (newer("a", turn_progress=UPGRADED, prepare_only_checks=True), True),
+        (newer("a", asks_version=True), False),
     ],
 )
 def test_a_working_member_goes_back_only_with_a_sign_of_the_release(host, goes_back):
     assert (next_member(rolling_back(host, member("b")), NOW_MS) is not None) == goes_back
 
 
+def test_the_waiver_is_offered_if_the_prepare_step_has_failed():
+    shown = rolling_back(newer("a", LOST, turn_progress=UPGRADED), member("b"))
+    assert "retry a --unprepared" in " ".join(one.remedy for one in find_blockers(shown, NOW_MS))
+
+
 def test_a_member_without_the_release_pauses_the_rollback_only_after_the_others():
-    late, other = newer("a", LOST), newer("b", LOST, turn_progress=UPGRADED)
+    late, other = newer("a", LOST), newer("b", LOST, turn_progress=UPGRADED, asks_version=True)
     assert rollout_decision(rolling_back(late, other), NOW_MS, ()).record.rollout.pause is None
     paused = rollout_decision(rolling_back(late, member("b")), NOW_MS, ()).record.rollout
     assert paused.pause.reason == "a: prepare failed: no route to the mirror"
@@ -75,17 +79,6 @@ def test_a_member_without_the_release_pauses_the_rollback_only_after_the_others(
         assert apply_command(shown, command).rollout.pause is None
     broken = view(replace(late, health=BROKEN), member("b"), rollout=paused)
     assert rollout_decision(broken, NOW_MS, ()).record.rollout.pause is None
-
-
-@pytest.mark.parametrize(
-    ("is_node_new", "is_master_new"), [(True, False), (False, True), (False, False)]
-)
-def test_the_waiver_is_offered_only_if_the_node_or_the_master_knows_it(is_node_new, is_master_new):
-    host = newer("a", LOST, turn_progress=UPGRADED, reports_probes=is_node_new)
-    shown = rolling_back(host, member("b", reports_probes=is_master_new))
-    shown = shown.updated(record=replace(shown.record, master="b"))
-    remedies = " ".join(one.remedy for one in find_blockers(shown, NOW_MS))
-    assert ("retry a --unprepared" in remedies) == (is_node_new or is_master_new)
 
 
 # --- the node -------------------------------------------------------------------------------------
@@ -128,7 +121,7 @@ def end_preparation(made, outcome, note="", now=0.0):
     ("outcome", "steps"), [(StepOutcome.DONE, [TurnStep.DRAIN]), (StepOutcome.FAILED, [])]
 )
 @pytest.mark.parametrize("oldest", [OLD, NEW])
-def test_a_node_prepares_before_it_is_drained_under_an_older_master(outcome, steps, oldest):
+def test_a_node_prepares_in_its_turn_before_it_is_drained(outcome, steps, oldest):
     made = going_back(oldest)
     assert made.running is None
     assert made.membership.disk.saved.turn_progress.note == "it waits for the prepare step"

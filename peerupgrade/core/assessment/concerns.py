@@ -81,8 +81,7 @@ def _concern(group: Sequence[SeenBlocker], *, are_equal: bool) -> Concern:
         remedy=remedy,
         ways=tuple(way.on(names, first.subject) for way in first.ways) if are_equal else first.ways,
         in_progress=first.in_progress,
-        # Older nodes do not say what is urgent.
-        urgent=not first.in_progress if first.urgent is None else first.urgent,
+        urgent=first.urgent,
         # A button acts on every node of the group.
         actions=tuple(name for name in first.actions if all(name in one.actions for one in group)),
     )

@@ -20,7 +20,6 @@ from dataclasses import dataclass
 from peerupgrade.core.assessment.concerns import Concern
 from peerupgrade.core.assessment.seen import Seen, SeenBlocker, SeenEnd, SeenRollout
 from peerupgrade.core.assessment.verdict import ClusterVerdict
-from peerupgrade.core.model.notes import tells_of_failed_migration
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome, TurnKind
 from peerupgrade.core.reasons import cluster_reasons, data_reasons, member_reasons, rollout_reasons
 
@@ -33,7 +32,6 @@ _ONLY_SLOW = (
 )
 _OF_MIGRATIONS = (data_reasons.migration.code, data_reasons.parked.code)
 _ORDERS = (cluster_reasons.hold.code, cluster_reasons.frozen.code)
-_UNVERIFIED = (cluster_reasons.store_unverified.code, member_reasons.not_attached.code)
 _COMPLETED = (RolloutOutcome.DONE, RolloutOutcome.PREPARED)
 _RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by themselves
 _STARTS_WITHIN_MS = 600_000  # the default time limit of a step
@@ -94,9 +92,7 @@ def outcome_of(
 
 def is_outdated(seen: Seen) -> bool:
     """True if the store has not answered, or may have lost writes."""
-    if seen.live is False or seen.verified is False:
-        return True
-    return any(blocker.code in _UNVERIFIED for blocker in seen.blockers or ())  # from older nodes
+    return seen.live is False or seen.verified is False
 
 
 def _judge(goal: Goal, seen: Seen) -> Outcome | None:
@@ -173,12 +169,9 @@ def outcome_of_migrations(seen: Seen) -> Outcome | None:
     """Return whether the due migrations let a pipeline go on; None if it is too early to tell."""
     if is_outdated(seen):
         return None
-    blockers = [blocker for blocker in seen.blockers or () if blocker.code in _OF_MIGRATIONS]
-    in_doubt = seen.migration_in_doubt
-    if in_doubt is None:  # an older node has answered
-        in_doubt = any(tells_of_failed_migration(blocker.evidence) for blocker in blockers)
-    if not in_doubt:
+    if not seen.migration_in_doubt:
         return Outcome()
+    blockers = (blocker for blocker in seen.blockers or () if blocker.code in _OF_MIGRATIONS)
     if any(_needs_operator(blocker, seen) for blocker in blockers):
         return Outcome("the nodes have the release, but the migration of the data fails")
     return None

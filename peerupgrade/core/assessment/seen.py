@@ -1,8 +1,8 @@
 """What a node has told of its cluster: the input of the assessment.
 
 These types have the names and meanings of the fields in the responses (`api/structs/`), but only
-those that a judgement reads. They describe answers instead of the store, because the node that
-answers may have an older release of peerupgrade. It then leaves fields out, which are None here.
+those that a judgement reads. They describe answers instead of the store, because the command
+line has only those. A field is None if the node that answers does not know it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class SeenBlocker(Struct, frozen=True):
     evidence: str
     remedy: str
     in_progress: bool
-    urgent: bool | None
+    urgent: bool
     actions: tuple[str, ...]
     ways: Ways
     plural: str
@@ -116,7 +116,7 @@ class Seen(Struct, frozen=True):
     last_rollout: SeenEnd | None
     last_task: SeenEnd | None
     switch_pending: bool
-    migration_in_doubt: bool | None
+    migration_in_doubt: bool
     converting_back_from: str | None
     failed_starts: tuple[str, ...]
     failed_jobs: tuple[str, ...]

@@ -17,7 +17,6 @@ from peerupgrade.core.model.names import names_in_prose
 
 NOT_CHECKED = "not checked"
 _NODES = "\0"  # stands for the names of the nodes until equal notes have been merged
-_VERSION_PROBE = "version_url or version_command"
 _WORKS = f"whether the program works on {_NODES}"
 _RELEASE = f"which release runs on {_NODES}"
 
@@ -29,17 +28,11 @@ def unchecked_of(members: Iterable[SeenMember]) -> tuple[Note, ...]:
 
 
 def _gaps(member: SeenMember) -> Iterator[Note]:
-    evidence, health = member.release_evidence or ReleaseEvidence.UNKNOWN, member.health
-    if evidence == ReleaseEvidence.UNKNOWN:
-        yield Note(
-            NOT_CHECKED,
-            f"{_RELEASE}, unless an older peerupgrade checks it without saying so",
-            f"upgrade peerupgrade itself, and give each agent {_VERSION_PROBE}",
-        )
-    elif evidence == ReleaseEvidence.NOT_CHECKED:
+    health = member.health
+    if member.release_evidence == ReleaseEvidence.NOT_CHECKED:
         if health is None:
             yield Note(NOT_CHECKED, _WORKS, "set health_url, health_command or run")
-        yield Note(NOT_CHECKED, _RELEASE, f"set {_VERSION_PROBE}")
+        yield Note(NOT_CHECKED, _RELEASE, "set version_url or version_command")
         # The install step may restart the program itself, which a version probe would show.
         if member.lacks_restart:
             text = f"whether anything restarts the program on {_NODES} after the install step"

@@ -20,7 +20,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 POLL_S = 0.25
 _AUDIT_DOCUMENTS = 1000
 
-# The revision of a raise, and the server processes of the store and of all partitions.
+# The revision of a raise or a retry, and the server processes of the store and of all partitions.
 _Scope: TypeAlias = tuple[int, str, tuple[str, ...]]
 _NO_SCOPE: _Scope = (0, "", ())
 
@@ -46,7 +46,7 @@ class ConversionWatch:
         """
         record = snapshot.record
         settled = record is not None and record.is_settled and not snapshot.missing_partitions
-        self._read_after = record.raised_revision if record is not None and settled else 0
+        self._read_after = _scope_of(snapshot)[0] if settled else 0
 
     def collection_audited(self, collection: str, result: Audited) -> None:
         """Note the result of an `Audit`. Only a complete scan without older documents counts."""
@@ -124,5 +124,5 @@ def is_data_pending(snapshot: Snapshot) -> bool:
 
 def _scope_of(snapshot: Snapshot) -> _Scope:
     record = snapshot.record
-    revision = record.raised_revision if record is not None else 0
+    revision = max(record.raised_revision, record.retried_revision) if record is not None else 0
     return (revision, snapshot.identity, snapshot.partitions)

@@ -2,10 +2,10 @@
 
 Theory of operation: converting data and deciding that all is converted are separate tasks. Any
 operating node that has the conversion functions (the codec) of a collection may convert it. It
-requests a share, a batch of documents, from the store, converts it, and returns the result with its
+requests a batch of documents from the store, converts it, and returns the result with its
 next request. Like any write, these requests are refused if the node's membership or acting version
 is outdated (R8). They are also refused until all members have confirmed the acting version (R13).
-The store gives the shares of a collection to one node at a time. If that node stops, the next one
+The store gives the batches of a collection to one node at a time. If that node stops, the next one
 continues from the last checkpoint.
 
 The master decides from the store's counters and from a scan (`completion`), for which it needs no
@@ -20,11 +20,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from msgspec.structs import replace
+
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.data.progress import format_version, target_format
 from peerupgrade.core.messages.effects import CallStore, ConvertDocuments, Effect, Requester, Timer
 from peerupgrade.core.messages.inputs import ObservedLatency
-from peerupgrade.core.messages.replies import Reply, Share
+from peerupgrade.core.messages.replies import Batch, Reply
 from peerupgrade.core.messages.requests import Conversion, Convert, Origin
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.partitions import part_name, partition_of, split_part_name
@@ -36,7 +38,7 @@ _CHECK_S = 0.5
 
 @dataclass(slots=True)
 class Converter:
-    """Converts shared data in batches ("shares"), with the `formats` known for each collection."""
+    """Converts shared data in batches, with the `formats` known for each collection."""
 
     timers: Timers
     formats: Mapping[str, tuple[Version, ...]]
@@ -44,10 +46,11 @@ class Converter:
     _origin: Origin | None = None
     _scheme: str = ""  # the cluster's version scheme, for the formats of documents
     _oldest: Version | None = None  # the data version: every member can read its formats
+    _acting_order: tuple[int, str] = (0, "")
     _targets: tuple[tuple[str, str], ...] = ()
     _queue: list[tuple[str, str]] = field(default_factory=list)
     _calls: int = 0
-    _share: Share | None = None
+    _batch: Batch | None = None
     _not_before_s: float = 0.0
 
     def is_due(self, record: ClusterRecord | None) -> bool:
@@ -64,12 +67,13 @@ class Converter:
         """
         if due == self._origin:
             return []
-        self._origin, self._share, self._queue = due, None, []
+        self._origin, self._batch, self._queue = due, None, []
         self._calls += 1  # ignore the reply to a pending request
         self.timers.cancel(Timer.CONVERT)
         if due is None or record is None or record.acting is None:
             return []
         self._scheme, self._oldest = record.scheme, record.data
+        self._acting_order = record.acting_order
         candidates = (
             (name, target_format(self.formats[name], record.acting)) for name in self.formats
         )
@@ -90,16 +94,16 @@ class Converter:
         """Continue converting shared data after a pause."""
         if self._origin is None:
             return []
-        if self._share is not None:
-            return self._convert(self._share)
+        if self._batch is not None:
+            return self._convert(self._batch)
         self._queue = self._queue or list(self._targets)
-        return self._request_share()
+        return self._request_batch()
 
     def replied(self, now: float, call: int, reply: Reply) -> list[Effect]:
         """Pass the latest request's batch to the program, or else go on to the next collection."""
         if call != self._calls or self._origin is None:
             return []
-        if not isinstance(reply, Share):
+        if not isinstance(reply, Batch):
             return self._next_collection(now)
         name, _ = self._queue[0]
         known = self.formats[split_part_name(name)[0]]
@@ -109,8 +113,8 @@ class Converter:
             self._targets = tuple(target for target in self._targets if target[0] != name)
             return self._next_collection(now)
         if not reply.documents:
-            return self._request_share(reply)
-        self._share = reply
+            return self._request_batch(reply)
+        self._batch = reply
         if now < self._not_before_s:
             return [self.timers.set(Timer.CONVERT, self._not_before_s)]
         return self._convert(reply)
@@ -139,34 +143,37 @@ class Converter:
         is ignored. The time that converting took and the `latency` of the program's own requests to
         the store determine the pause before the next batch.
         """
-        share = self._share
-        if call != self._calls or self._origin is None or share is None:
+        batch = self._batch
+        if call != self._calls or self._origin is None or batch is None:
             return []
         self._not_before_s = now + self.pace.pause_s(len(done), took_s, latency)
-        self._share = None
-        return self._request_share(share, done)
+        self._batch = None
+        return self._request_batch(batch, done)
 
     def _next_collection(self, now: float) -> list[Effect]:
         """Go on to convert the next collection; after the last one, check again later."""
         self._queue = self._queue[1:]
         if self._queue:
-            return self._request_share()
+            return self._request_batch()
         return [self.timers.set(Timer.CONVERT, now + _CHECK_S)]
 
-    def _convert(self, share: Share) -> list[Effect]:
+    def _convert(self, batch: Batch) -> list[Effect]:
         name, target = self._queue[0]
         collection, _ = split_part_name(name)
-        return [ConvertDocuments(collection, target, share.documents, self._calls)]
+        lossy = batch.accepted.fields_at(self._acting_order)
+        return [ConvertDocuments(collection, target, batch.documents, self._calls, lossy)]
 
-    def _request_share(
-        self, share: Share | None = None, done: tuple[Conversion, ...] = ()
+    def _request_batch(
+        self, batch: Batch | None = None, done: tuple[Conversion, ...] = ()
     ) -> list[Effect]:
         assert self._origin is not None
         if not self._queue:
             return []
         name, target = self._queue[0]
-        at, then = (share.start, share.end) if share is not None else ("", "")
-        count = self.pace.share_documents
+        at, then = (batch.start, batch.end) if batch is not None else ("", "")
+        count = self.pace.batch_documents
         self._calls += 1
         request = Convert(self._origin, name, target, at, then, done, count)
+        if batch is not None:
+            request = replace(request, accepted=batch.accepted)
         return [CallStore(Requester.CONVERSION, request, self._calls)]

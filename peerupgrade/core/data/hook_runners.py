@@ -9,8 +9,7 @@ one release must belong to different programs. Between two releases, a function 
 renamed, and must not run twice. So a hook is open only while its release knows all hooks that its
 version has begun.
 
-A `before` hook that has begun stays open when its program stops, as for a restart. It has not been
-removed from the code if a member that lacks it, with the same release, was there when it began.
+`before_hooks` holds the raise for the hooks of a program that is stopped.
 """
 
 from __future__ import annotations
@@ -20,11 +19,12 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
+from peerupgrade.core.data.before_hooks import are_different_hooks
 from peerupgrade.core.data.migrations import may_run
 from peerupgrade.core.data.progress import begun_hooks, due_hooks, has_command, hook_versions
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.hook_names import named_hooks
-from peerupgrade.core.model.hooks import HookPhase, HookState, Job
+from peerupgrade.core.model.hooks import HookState, Job
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.snapshot import Snapshot, once_for_each
 from peerupgrade.core.model.versions import Version
@@ -110,7 +110,8 @@ def _work(snapshot: Snapshot) -> _Work:
 
     def may_be_renamed(hook: HookState, known: set[HookState]) -> bool:
         keys = {other.key for other in known}
-        return any(other.version == hook.version and other.key not in keys for other in begun)
+        unknown = (one for one in begun if one.version == hook.version and one.key not in keys)
+        return not all(are_different_hooks(snapshot, hook, other) for other in unknown)
 
     # A hook that may have begun under another name is left out, or it could run twice (R91).
     open_hooks = frozenset(  # mutant: R91 renamed
@@ -119,34 +120,10 @@ def _work(snapshot: Snapshot) -> _Work:
         for hook in known & unfinished
         if not may_be_renamed(hook, known)
     )
-    # A hook that has begun must not be skipped merely because its program is restarting.
-    open_hooks |= _interrupted(snapshot, job, named)  # mutant: R91 interrupted
     left = {hook.version for hook in (*unfinished, *begun) if not hook.finished} | nameless
     done = {hook.version for hook in named} - left
     # Finished versions are left out, or the master would look for a member that has their hooks.
     return _Work(due_hooks(snapshot) - done, open_hooks)  # mutant: R91 done
-
-
-def _interrupted(snapshot: Snapshot, job: Job, named: set[HookState]) -> set[HookState]:
-    """Return the unfinished `before` hooks of programs that have no serving member now."""
-    offers = groups.grouped(snapshot, _release_and_offer, job).items()
-    keys, interrupted = {hook.key for hook in named}, set()
-    for hook in begun_hooks(snapshot) if job.phase is HookPhase.BEFORE else ():
-        if hook.finished or hook.is_command or hook.key in keys:
-            continue
-        others = (
-            snapshot.members[name]
-            for (release, offer), names in offers
-            if release == job.upto and offer.named
-            for name in names
-        )
-        # Only a member that was there before the hook began shows that it belongs to another
-        # program. Otherwise the hook may have been removed from the code, and must not block the
-        # raise.
-        # mutant: R91 removed
-        if any(member.joined_at_ms < hook.started_at_ms for member in others):
-            interrupted.add(HookState(hook.phase, hook.version, hook.name))
-    return interrupted
 
 
 def _release_and_offer(job: Job, member: Member) -> tuple[Version, _Offer] | None:

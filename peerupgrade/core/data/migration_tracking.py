@@ -149,9 +149,7 @@ def _is_withdrawn(snapshot: FormedSnapshot, note: MigrationNote) -> bool:
     release = note.release or version
     if note.member in snapshot.members:  # it has returned without the migration
         return True
-    if record.acting > release or is_rejected_release(record, release):
-        return True
-    if format_version(record.scheme, version.text) != version:  # its change was reverted (R60)
+    if is_release_withdrawn(record, release, version):
         return True
     installed = groups.by_installed(snapshot)
     if installed and installed[0][0] > release and begun_at(snapshot, version):
@@ -160,6 +158,12 @@ def _is_withdrawn(snapshot: FormedSnapshot, note: MigrationNote) -> bool:
         _takes_its_place(note, member)
         for member in groups.members_where(snapshot, _may_take_a_place)
     )
+
+
+def is_release_withdrawn(record: FormedRecord, release: Version, version: Version) -> bool:
+    """True if the release that has brought a hook for `version` can no longer serve."""
+    is_reverted = format_version(record.scheme, version.text) != version  # R60
+    return is_reverted or record.acting > release or is_rejected_release(record, release)
 
 
 def _may_take_a_place(member: Member) -> bool:
@@ -178,5 +182,5 @@ def _takes_its_place(note: MigrationNote, member: Member) -> bool:
 
 
 def _hides_names(member: Member) -> bool:
-    """True if a member has migrations, but does not name them, as with an older peerupgrade."""
+    """True if a member has migrations, but does not name them, as an agent with a command does."""
     return _PHASE in member.steps and all(one.phase != _PHASE for one in named_hooks(member.steps))

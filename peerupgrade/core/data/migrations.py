@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from itertools import takewhile
 
-from peerupgrade.core.data.progress import format_version, has_command
+from peerupgrade.core.data.progress import has_command
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.hooks import HookPhase, HookState, Job, command_hook_name
 from peerupgrade.core.model.member import Member, MembershipState
@@ -148,8 +148,6 @@ def recorded_above(record: ClusterRecord) -> Version | None:
     The migrations of the version at which a cluster has formed were never due.
     """
     since = record.first_migrated_from
-    if since is None and record.completion is not None and not record.verification:
-        since = format_version(record.scheme, record.completion.before)  # under an older master
     # Up to `migrated`, the store may have lost a migration that has run, so it is not missed.
     return since and max(since, record.migrated or since)  # mutant: R87 lost
 

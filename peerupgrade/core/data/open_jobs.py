@@ -2,8 +2,8 @@
 
 Theory of operation: a `Backlog` keeps a record of each open job in a collection, with the version
 that its sender behaved as. Members announce which of their collections are backlogs. But a rollback
-is needed most when no member is left, and older releases of peerupgrade announce nothing. In those
-cases a collection counts as a backlog if its format, keys and values are all those of one.
+is needed most when no member is left. So a collection that no member has counts as a backlog if its
+format, keys and values are all those of one.
 
 Open jobs never forbid a downgrade, because an incident cannot wait for a job that is due next week.
 
@@ -75,7 +75,7 @@ class OpenJobs(Struct, frozen=True):
         """What the lower acting version does to a job on a newer worker; "" if nothing is known."""
         harms = (
             (self.unwritable, "fails if it writes to {}"),
-            (self.downgraded, "loses new fields, uncounted, if it writes to {}"),
+            (self.downgraded, "fails if it writes a new field to {}"),
         )
         found = [text.format(names_in_prose([*map(repr, names)])) for names, text in harms if names]
         lowered = f"job that runs while the cluster acts at {self.version}"
@@ -111,10 +111,9 @@ def possible_backlogs(snapshot: Snapshot) -> Mapping[str, bool]:
     members = snapshot.members.values()
     found = {name: True for member in members for name in member.backlogs or ()}
     for name, view in snapshot.whole_collections.items():
-        if set(view.counts) == {FORMAT}:
-            users = [member for member in members if name in member.collections]
-            if not users or any(member.backlogs is None for member in users):
-                found.setdefault(name, False)
+        is_used = any(name in member.collections for member in members)
+        if set(view.counts) == {FORMAT} and not is_used:
+            found.setdefault(name, False)
     return dict(sorted(found.items()))
 
 

@@ -16,9 +16,9 @@ _RATE_MIN, _RATE_MAX = 200.0, 200_000.0
 _RATE_FIRST = 2_000.0
 _FASTER, _SLOWER = 1.15, 0.5
 _SLOWDOWN_MAX = 1.4  # times the latency at rest
-_SHARE_S = 0.01
-_SHARE_MIN, _SHARE_MAX = 10, 500
-_PAUSE_SHARES = 2.0  # pause after a share without measurements, relative to its duration
+_BATCH_S = 0.01
+_BATCH_MIN, _BATCH_MAX = 10, 500
+_PAUSE_FACTOR = 2.0  # pause after a batch without measurements, relative to its duration
 
 
 @dataclass(slots=True)
@@ -33,11 +33,11 @@ class Pace:
     rate_per_s: float = _RATE_FIRST
 
     @property
-    def share_documents(self) -> int:
+    def batch_documents(self) -> int:
         """About how many documents to convert in the next batch."""
         if self.full:
-            return _SHARE_MAX
-        return max(_SHARE_MIN, min(_SHARE_MAX, round(self.rate_per_s * _SHARE_S)))
+            return _BATCH_MAX
+        return max(_BATCH_MIN, min(_BATCH_MAX, round(self.rate_per_s * _BATCH_S)))
 
     def pause_s(self, documents: int, took_s: float, latency: ObservedLatency) -> float:
         """Adapt the speed after a converted batch, and return the seconds to pause.
@@ -49,7 +49,7 @@ class Pace:
         if self.full:
             return 0.0
         if not latency.baseline_s:
-            return took_s * _PAUSE_SHARES
+            return took_s * _PAUSE_FACTOR
         slower = latency.recent_s > latency.baseline_s * _SLOWDOWN_MAX
         rate = self.rate_per_s * (_SLOWER if slower else _FASTER)
         self.rate_per_s = max(_RATE_MIN, min(_RATE_MAX, rate))

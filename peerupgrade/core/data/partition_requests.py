@@ -244,7 +244,7 @@ def _fetch(request: Fetch, record: ClusterRecord) -> Dialogue[Reply]:
         if not keys_by_place:
             break
         replies = yield [
-            Question(place, Fetch(request.collection, tuple(keys)))
+            Question(place, replace(request, keys=tuple(keys)))
             for place, keys in keys_by_place.items()
         ]
         for keys, reply in zip(keys_by_place.values(), replies, strict=True):
@@ -623,7 +623,7 @@ def _resolve(request: Resolve) -> Dialogue[Reply]:
         return (yield from _ask(None, request))
     layout = record.data_layout
     asked = [layout.place_of(request.key)] if request.key else layout.places
-    replies = yield [Question(place, replace(request, done=0)) for place in asked]
+    replies = yield [Question(place, replace(request, done=0, is_final=False)) for place in asked]
     count, replaced, unreadable = request.done, 0, 0
     for reply in replies:
         if not isinstance(reply, Resolved):

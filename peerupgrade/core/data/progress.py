@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from msgspec import Struct
 from msgspec.structs import replace
 
-from peerupgrade.core.data.lost_fields import LostFields, lost_fields
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.hooks import HookPhase, HookState, Job, command_hook_name
 from peerupgrade.core.model.member import Member
@@ -31,7 +30,6 @@ class CollectionProgress(Struct, frozen=True):
     left: int
     remaining_s: float | None
     parts: tuple[str, ...]
-    lost: LostFields = LostFields({}, 0)
 
     @property
     def share(self) -> float:
@@ -102,8 +100,7 @@ def _progress(
     took_s = (now_ms - view.started_at_ms) / 1000
     known_rate = view.converted > 0 and view.started_at_ms > 0 and took_s > 0
     remaining_s = left * took_s / view.converted if known_rate else None
-    lost = lost_fields(snapshot, name)
-    return CollectionProgress(name, target, view, total, left, remaining_s, part_names, lost)
+    return CollectionProgress(name, target, view, total, left, remaining_s, part_names)
 
 
 # --- hooks of the application -------------------------------------------------------------

@@ -48,7 +48,7 @@ class Rehearsal:
         dropped: The fields that the upgrade may lose, because changing them does not change its
             result.
         bytes_before, bytes_after: The total payload of the converted documents.
-        codec_s: The time spent on converting them, in one direction.
+        codec_s: The time spent on converting and comparing them.
         store_s: The time spent on reading the sample.
         scanned: The number of documents that were read for the sample.
         cursor: Where another rehearsal can continue this one; `END` after the last document, and ""

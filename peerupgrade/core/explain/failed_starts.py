@@ -81,7 +81,7 @@ def failed_starts(
     yield from (evidence for _, evidence, _ in failed_applications(snapshot, now_ms, is_alive))
     refused = snapshot.refused_release
     if refused is not None and now_ms < refused.at_ms + REFUSAL_MS:
-        member = snapshot.members.get(refused.id)  # older releases keep the note when they join
+        member = snapshot.members.get(refused.id)  # the note can outlast a later start
         if member is None or member.joined_at_ms < refused.at_ms:
             yield f"{refused.id} cannot start, because release {refused.installed} was refused"
 

@@ -7,8 +7,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict
-from peerupgrade.core.mastership.job_plan import JobPlan, plan_jobs
-from peerupgrade.core.mastership.successor import outranks
+from peerupgrade.core.mastership.job_plan import plan_jobs
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import JobRun, JobState, Member, MembershipState
 from peerupgrade.core.model.names import names_in_prose
@@ -71,17 +70,12 @@ def job_statuses(snapshot: Snapshot, liveness: Liveness, *, is_live: bool) -> li
 def _status(
     snapshot: Snapshot, name: str, master: Member | None, holders: list[Member], liveness: Liveness
 ) -> JobStatus:
-    if master is not None and name in runnable_jobs(master) and master.process.runs is None:
-        note = f"the master {master.id} has it, but an older peerupgrade that does not report jobs"
-        return JobStatus(name, Absence.UNKNOWN, note=note)
     lock = snapshot.job_locks.get(name)
     is_locked = lock is not None and snapshot.now_ms < lock.until_ms
     runner = snapshot.members.get(lock.node) if lock is not None and is_locked else master
     run = _run_on(runner, name) if runner is not None else None
     if runner is None or run is None or run.until_ms:
-        plan = plan_jobs(snapshot, snapshot.now_ms, liveness)
-        living = [member for member in holders if _may_live(member, liveness)]
-        state, note, remedy = _absence(name, master, holders, living, plan)
+        state, note, remedy = _absence(snapshot, name, master, holders, liveness)
         return JobStatus(name, state, note=note, remedy=remedy)
     remedy = ""
     if run.state is JobState.FAILING:
@@ -95,9 +89,11 @@ def _status(
 
 
 def _absence(
-    name: str, master: Member | None, holders: list[Member], living: list[Member], plan: JobPlan
+    snapshot: Snapshot, name: str, master: Member | None, holders: list[Member], liveness: Liveness
 ) -> tuple[Absence, str, str]:
     """Return the state, the reason and the remedy of a job that no node has begun."""
+    plan = plan_jobs(snapshot, snapshot.now_ms, liveness)
+    living = [member for member in holders if _may_live(member, liveness)]
     able = [member for member in living if runnable_jobs(member)]
     if not able and any(map(_is_on_its_way, living)):
         note = "each node that could run it is starting, stopping or being upgraded"
@@ -110,27 +106,18 @@ def _absence(
     if not able:
         note = f"only {names} can run it, and no such node is in service"
         return Absence.STOPPED, note, "bring back a node that has the job, or start a new one"
-    if master is not None and name not in runnable_jobs(master):
-        if name in plan.held_back:
-            note = (
-                f"it is registered on {names}, but nodes with another release have other jobs, of"
-                " which one may be this job under another name"
-            )
-            return Absence.WAITING, note, "finish the upgrade, so that all nodes have one release"
-        has_older_master = not master.takes_job_locks
-        if (name in plan.reserved or has_older_master) and _keeps_role(master, able):
-            note = (
-                f"it is registered on {names}, but the master {master.id} has other jobs, and an"
-                " older peerupgrade runs jobs only on the master"
-            )
-            return Absence.STOPPED, note, "upgrade peerupgrade on all nodes that have jobs"
+    if master is not None and name not in runnable_jobs(master) and name in plan.held_back:
+        note = (
+            f"it is registered on {names}, but nodes with another release have other jobs, of"
+            " which one may be this job under another name"
+        )
+        remedy = "finish the upgrade, so that all nodes have one release"
+        if len(groups.by_installed(snapshot)) == 1:
+            remedy += f"; if it belongs to another program, write @node.while_master(name={name!r})"
+        return Absence.WAITING, note, remedy
     note = "it waits for an election, a cancelled job, a hook, or a store that has restarted"
     remedy = "wait a few seconds; if it lasts, read the master's log, and run: peerupgrade doctor"
     return Absence.WAITING, note, remedy
-
-
-def _keeps_role(master: Member, able: list[Member]) -> bool:
-    return not any(outranks(member, master) for member in able)
 
 
 def _run_on(member: Member, name: str) -> JobRun | None:

@@ -22,7 +22,7 @@ from peerupgrade.core.model.ways import (
     start,
 )
 from peerupgrade.core.reasons.codes import Blocker, Trait
-from peerupgrade.core.reasons.member_reasons import unreachable
+from peerupgrade.core.reasons.member_reasons import outdated_peerupgrade, unreachable
 from peerupgrade.core.reasons.node_reasons import cut_off
 from peerupgrade.core.rollout.members import names_in_turn
 
@@ -47,6 +47,8 @@ def with_missing_members(
     named, dead = set(cut), liveness.names(Verdict.DOWN, Verdict.STOPPED)
     for blocker in blockers:
         name = blocker.subject
+        if blocker.code is outdated_peerupgrade.code and liveness.of(name) is Verdict.DOWN:
+            continue  # it is reported as missing, and its next start may bring another release
         if not blocker.code.has(Trait.UNRESPONSIVE) or liveness.is_alive(name):
             shown.append(_for_the_dead(blocker) if name in dead else blocker)
         elif name not in cut:  # its advice to start the node again would be wrong
@@ -105,7 +107,7 @@ def _gone_since_ms(
 ) -> int:
     """Return since when a member's node has been gone; 0 if it is not, or if that is unknown.
 
-    A member of an older release is known only to gossip, which soon forgets a node that was stopped
+    A member without check-ins is known only to gossip, which soon forgets a node that was stopped
     cleanly. For such a node, the result is the time of its last report to the store.
     """
     if liveness.of(member.id) in (Verdict.DOWN, Verdict.STOPPED):

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.membership.serving import serving_behaviour
 from peerupgrade.core.messages.replies import Failed, Refused
 from peerupgrade.core.model.member import Health, JobRun
-from peerupgrade.core.model.old_names import OldNodeStatus
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
@@ -30,7 +30,7 @@ from peerupgrade.core.refusals import (
 _HEARTBEAT_MISSING_S = 10.0
 
 
-class NodeStatus(OldNodeStatus, frozen=True):
+class NodeStatus(Struct, frozen=True):
     """The state of a node at one moment.
 
     Its versions are objects that can be ordered, and never equal a string. Write

@@ -15,8 +15,8 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import fix, in_words
 from peerupgrade.core.raising.downgrade import conversion_advice, obstacles
 from peerupgrade.core.refusals import format_message, may_be_foreign
-from peerupgrade.core.rollout.downgrade import refused_as_old
 from peerupgrade.core.rollout.members import are_all_ephemeral, takes_part
+from peerupgrade.core.rollout.rollback_command import refused_as_old
 
 
 def refused_release(

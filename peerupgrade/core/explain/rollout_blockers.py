@@ -14,7 +14,7 @@ from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, MembershipState, is_healthy
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.notes import HealthWait, is_warm_up_note
+from peerupgrade.core.model.notes import is_warm_up_note
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
@@ -340,7 +340,7 @@ def _unhealthy(
                 if rollout.takes_all_back and blocker.ways[0].act == Act.WAIT:
                     blocker = blocker.without(Act.SKIP)  # its turn is what repairs it
             has_paused = rollout.pause is not None and rollout.pause.by == member.id
-            is_sampling = member.health.waits_for is HealthWait.SAMPLES or is_healthy(member.health)
+            is_sampling = member.health.awaits_samples or is_healthy(member.health)
             is_warming_up = is_warm_up_note(member.health.note)
             is_normal = (is_sampling or is_warming_up) and _responds(member, liveness)
             yield reasons.sampling(blocker) if is_normal and not has_paused else blocker

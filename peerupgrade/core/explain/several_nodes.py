@@ -1,7 +1,7 @@
 """Words one blocker for all the nodes that have it.
 
-A blocker brings the plural of its evidence, and its remedies as values. The texts of an older node,
-which sends neither, are shown as they came, and the other names follow them.
+A blocker brings its remedies as values, and usually the plural of its evidence. Without a plural,
+the evidence of the first node is shown, and the other names follow it.
 """
 
 from __future__ import annotations
@@ -48,10 +48,7 @@ def shared_words(group: Sequence[Worded], *, are_equal: bool) -> tuple[str, str]
     if not are_equal:
         similar = f"similar blockers hold for {others} (peerupgrade why -o json lists each)"
         return f"{first.evidence}; {similar}", remedy
-    if first.ways:
-        remedy = in_words(way.on(names, first.subject) for way in first.ways)
-    elif remedy != group[1].remedy:
-        remedy += f"; the same advice applies to {others}"
+    remedy = in_words(way.on(names, first.subject) for way in first.ways)
     evidence = _with_ranges([one.plural or one.evidence for one in group])
     if first.plural:
         return evidence.replace("{nodes}", names_in_prose(names), 1), remedy

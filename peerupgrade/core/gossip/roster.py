@@ -94,15 +94,12 @@ class Roster:
             nodes.
         not_alive: The condition of each node that is not alive. This mapping is replaced, never
             changed.
-        older: How many of the present nodes have an older release of peerupgrade, or were heard of
-            through one, which drops the fields that it does not know.
     """
 
     heartbeats: MutableMapping[str, Heartbeat] = field(default_factory=dict)
     present: tuple[str, ...] = ()
     digest: int = 0
     not_alive: Mapping[str, Condition] = field(default_factory=dict)
-    older: int = 0
 
     def update(self, heartbeat: Heartbeat) -> bool:
         """Store a node's gossiped state; return False if it is not newer than the known one.
@@ -138,10 +135,8 @@ class Roster:
         now = new is not None and is_present(new)
         if known is not None and was:
             self.digest ^= _mark(known)
-            self.older -= known.lags is None
         if new is not None and now:
             self.digest ^= _mark(new)
-            self.older += new.lags is None
         if new is None:
             self.heartbeats.pop(node_id, None)
         else:

@@ -5,8 +5,8 @@ versions. All nodes switch at the same moment, so that news would grow with the 
 cluster. And it is not needed: a settled record says that every serving node has switched.
 
 So the node compares its operating version with the one that the others show for it, and speaks only
-if they differ. That happens if the raise does not settle, for example because the store is down, if
-it has settled without this node, or if a node of an older release draws no such conclusion.
+if they differ. That happens if the raise does not settle, for example because the store is down, or
+if it has settled without this node.
 """
 
 from __future__ import annotations
@@ -80,8 +80,6 @@ class OwnHeartbeat:
 
     def _is_shown(self, operating: str, me: Heartbeat, record: ClusterRecord | None) -> bool:
         """True if every node that knows `me` and the record shows this operating version."""
-        if self.gossip.roster.older and me.operating != operating:
-            return False
         return as_implied(me, record).operating == operating
 
     def _settled_by_s(self) -> float:
@@ -114,6 +112,6 @@ class OwnHeartbeat:
             labels=fitting_labels(config.labels),
             is_closed=own.process.is_closed,
             announced=own.process.announced,
-            lags=lags if self.gossip.config.infers_switches else None,
+            lags=lags,
         )
         return self.gossip.update_own(now, heartbeat)

@@ -12,7 +12,7 @@ Both witnesses are late, and the two possible mistakes have different prices. Ta
 for alive exceeds a budget, so the first doubt makes a member "suspected", which counts against
 budgets. Taking a live member for dead can roll back the cluster, so that needs a long silence.
 
-A member of an older release never checks in, and is judged by gossip alone. So is everyone while
+A member whose entry has no interval for check-ins is judged by gossip alone. So is everyone while
 the store cannot record check-ins. No verdict removes a member, or lets the version rise (R5, R19).
 """
 

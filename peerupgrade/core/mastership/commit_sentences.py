@@ -29,6 +29,10 @@ _WITH_REASON = {
     ),
     DecisionKind.CLOCK_STEPPED: "The store's clock was set, so running waits were moved with it",
     DecisionKind.AWAITING: "The raise waits up to five minutes for stopped nodes to return",
+    DecisionKind.VANISHED: (
+        "A container has vanished while a gate was closed. It may still write the old form, so the"
+        " migration of that change will wait for it"
+    ),
     DecisionKind.DOWNGRADE_REFUSED: "The requested downgrade is not possible",
     DecisionKind.ROLLOUT_ADJUSTED: "The rollout has changed its plan",
     DecisionKind.ROLLOUT_PAUSED: "The rollout has paused itself",

@@ -5,11 +5,11 @@ from __future__ import annotations
 from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms
 from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout, is_formed
+from peerupgrade.core.raising.anonymous_wait import witnesses_heard_at_ms
 from peerupgrade.core.raising.bake import bake_deadlines_ms
 from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.raising.schema_bake import schema_deadlines_ms
-from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from peerupgrade.core.rollout.bystanders import failed_bystanders, failing_starts, outage_at_ms
 from peerupgrade.core.rollout.ending import nodes_to_return
 from peerupgrade.core.rollout.gathering import gathers_until_ms
@@ -41,6 +41,7 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
     if record is not None:
         moments += [hold.until_ms for hold in holds_of(record)]
         moments += bake_deadlines_ms(snapshot, record, since_ms)
+        moments += [note.awaited_until_ms for note in record.vanished]
         moments += [freeze.ends_at_ms for freeze in record.freezes]
     if is_formed(snapshot):
         moments += schema_deadlines_ms(snapshot)

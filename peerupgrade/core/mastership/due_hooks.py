@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from peerupgrade.core.data.before_hooks import absent_hooks
 from peerupgrade.core.data.hook_runners import members_with_hooks, runnable_part
 from peerupgrade.core.data.migrations import awaited_notes, job_for, runners
 from peerupgrade.core.data.progress import due_hooks
@@ -17,7 +18,7 @@ from peerupgrade.core.messages.effects import Effect, RunHooks, StopHooks
 from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.migration_notes import Migration, named_migrations
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.blockers import are_hooks_blocked
 
@@ -70,8 +71,10 @@ class DueHooks:
         record = snapshot.record if snapshot.verified else None
         if record is not None and record.job != self.finished:
             self.finished = None  # after a downgrade, the same job is due again
-        if record is None:
+        if record is None or record.job_awaits:
             return self.stop()
+        if record.is_raising and is_formed(snapshot) and absent_hooks(snapshot, record.floor):
+            self.finished = None  # a program has come and gone while the other hooks ran
         if self._is_still_due(snapshot, record):
             return []
         effects, self._running = self.stop(), self._next_job(snapshot, record, now_ms)

@@ -64,13 +64,13 @@ class JobOffers:
     ) -> list[Effect]:
         """Offer the planned jobs that the master has not `kept`, and watch the locks of the others.
 
-        Without `may_add`, only the jobs that were offered before in this term are.
+        Without `may_add`, only the jobs that are on offer already stay there.
         """
         # A job that the master runs itself would otherwise begin on a second node.
         wanted = {  # mutant: R90 own
             job: barred
             for job, barred in plan.offers.items()
-            if job in self.offered or (may_add and job not in kept)
+            if job in self._sent or (may_add and (job in self.offered or job not in kept))
         }
         # The release of a lock is not broadcast, unless its job is offered.
         is_due = bool(self.elsewhere - wanted.keys()) or not self._is_confirmed

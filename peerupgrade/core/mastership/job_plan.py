@@ -1,6 +1,6 @@
 """Which master jobs may run on other nodes than the master, and on which nodes they may not (R90).
 
-Theory of operation: every job that a member could run now may be offered, with two exceptions.
+Theory of operation: every job that a member could run now may be offered, with one exception.
 
 Members do not say which program they are. If one release has the job "send" and the next one has
 "deliver" instead, these may be two programs, or the same work under a new name, which must not be
@@ -8,9 +8,7 @@ done twice. Then only the jobs of the master or of the higher rank run, until th
 same. Two things remove that doubt. The store remembers which jobs were seen side by side within one
 release, and a node with a disk remembers which jobs it had with the older release.
 
-Older releases of peerupgrade know no job locks, and begin their jobs as soon as they are master. So
-the jobs of such members are reserved: they are not offered, and the master keeps its own lock until
-the job locks from before their arrival are released.
+Members with the same version count as one release, unless their `sources` show two builds.
 """
 
 from __future__ import annotations
@@ -22,13 +20,14 @@ from typing import NamedTuple
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.core.liveness.verdicts import Liveness, Verdict
+from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.mastership.job_runs import ROUND_MS, failing_runs, has_failing_runs
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.job_locks import JobPair, Offers
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.service import runnable_jobs
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.sources import Source, renamed_pairs
 from peerupgrade.core.model.versions import Version
 
 
@@ -38,6 +37,7 @@ class JobSet(NamedTuple):
     size: int
     installed: Version
     names: tuple[str, ...]
+    sources: tuple[Source, ...] = ()
 
 
 class JobPlan(Struct, frozen=True):
@@ -45,13 +45,11 @@ class JobPlan(Struct, frozen=True):
 
     Attributes:
         offers: What it offers, unless it runs the job itself.
-        reserved: The jobs of members with an older release of peerupgrade.
         held_back: The jobs that may be another release's jobs under other names.
         side_by_side: The pairs of jobs that are known to belong to different programs, sorted.
     """
 
     offers: Offers = msgspec.field(default_factory=dict)
-    reserved: frozenset[str] = frozenset()
     held_back: frozenset[str] = frozenset()
     side_by_side: tuple[JobPair, ...] = ()
 
@@ -62,7 +60,8 @@ NO_JOBS = JobPlan()
 def job_set_of(member: Member) -> JobSet | None:
     """Return the jobs of a member; None if it could run none now."""
     names = runnable_jobs(member)
-    return JobSet(len(names), member.installed, names) if names else None
+    sources = member.process.job_sources
+    return JobSet(len(names), member.installed, names, sources) if names else None
 
 
 def plan_jobs(
@@ -74,7 +73,7 @@ def plan_jobs(
         return NO_JOBS
     known = {*side_by_side, *snapshot.jobs_side_by_side}
     for one, other in combinations(sets, 2):
-        if one.installed == other.installed:
+        if one.installed == other.installed and not _are_two_builds(one, other):
             known |= _pairs(one, other)
 
     def may_be_renamed(one: JobSet, other: JobSet) -> bool:
@@ -82,6 +81,8 @@ def plan_jobs(
         pairs = _pairs(older, newer)
         if not pairs or not pairs.isdisjoint(known):
             return False
+        if older.installed == newer.installed:  # a disk does not tell two builds apart
+            return True
         members = map(snapshot.members.__getitem__, sets[newer])
         return not any(_was_other_program(member, older, newer) for member in members)
 
@@ -91,20 +92,22 @@ def plan_jobs(
         if not any(may_be_renamed(jobs, other) for other in chosen):  # mutant: R90 renamed
             chosen.append(jobs)
     running = {name for jobs in chosen for name in jobs.names}
-    reserved = _reserved(snapshot, liveness)
 
     def barred(job: str) -> tuple[str, ...]:
         able = [members for jobs, members in sets.items() if job in jobs.names]
         return _barred(snapshot, now_ms, liveness, job, able)
 
-    # An older peerupgrade knows no job locks, and would run an offered job again as master (R90).
-    offered = running - reserved  # mutant: R90 older
     return JobPlan(
-        {job: barred(job) for job in sorted(offered)},
-        reserved,
+        {job: barred(job) for job in sorted(running)},
         frozenset(name for jobs in sets for name in jobs.names) - running,
         tuple(sorted(known)),
     )
+
+
+def _are_two_builds(one: JobSet, other: JobSet) -> bool:
+    """True if a job of one set is missing from another build of its module, which has a new one."""
+    pairs = renamed_pairs(one.sources, other.sources)
+    return any(own.name not in other.names and new.name not in one.names for own, new in pairs)
 
 
 def _pairs(one: JobSet, other: JobSet) -> set[JobPair]:
@@ -119,19 +122,6 @@ def _was_other_program(member: Member, older: JobSet, own: JobSet) -> bool:
     if past is None or past.since > older.installed:
         return False
     return ({*older.names} - {*own.names}).isdisjoint(past.names)
-
-
-def _reserved(snapshot: Snapshot, liveness: Liveness) -> frozenset[str]:
-    return frozenset(
-        job
-        for jobs, names in groups.grouped(snapshot, _jobs_without_locks).items()
-        if any(liveness.of(name) in (Verdict.ALIVE, Verdict.SUSPECTED) for name in names)
-        for job in jobs
-    )
-
-
-def _jobs_without_locks(member: Member) -> tuple[str, ...] | None:
-    return None if member.takes_job_locks else member.process.jobs or None
 
 
 def _barred(

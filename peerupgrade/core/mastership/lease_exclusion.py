@@ -54,6 +54,11 @@ def next_exclusion(snapshot: Snapshot, now_ms: int, since_ms: int) -> Exclude | 
     return None
 
 
+def overdue_members(snapshot: Snapshot, now_ms: int, since_ms: int) -> list[Member]:
+    """Return all members that `next_exclusion` would exclude now, one after the other."""
+    return [member for member, due_ms in _due(snapshot, since_ms) if due_ms <= now_ms]
+
+
 def exclusion_times_ms(snapshot: Snapshot, since_ms: int) -> list[int]:
     """Return the times at which members can be excluded unless they renew their leases."""
     return [due_ms for _, due_ms in _due(snapshot, since_ms)] if snapshot.verified else []

@@ -13,6 +13,9 @@ offers therefore wait for the quarantine, but not for the verification, which a 
 up.
 
 None of that helps in a process that is frozen, so each job gets an epoch as a fencing token.
+
+A job that returns keeps its lock. It may have returned at a closed gate, so it begins again when
+the node switches to a newer version.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from math import inf
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -32,12 +36,20 @@ from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Effect, RunMasterJob, StopMasterJob, Timer
-from peerupgrade.core.messages.inputs import Input, Resign, SetAway
+from peerupgrade.core.messages.inputs import Input, MasterJobExited, Resign, SetAway
 from peerupgrade.core.model.rollout import TurnState
+from peerupgrade.core.model.versions import Version
 
 # The share of the lock's lifetime that is left to the jobs for ending. A larger one would cancel
 # them after a single extension without an answer.
 _ENDING_SHARE = 1 / 6
+
+
+class _OpenGates(NamedTuple):
+    """The newest versions whose ordinary and provisional gates are open on a node."""
+
+    final: Version
+    provisional: Version
 
 
 class _Permit(Struct, frozen=True):
@@ -61,6 +73,8 @@ class MasterJobs:
     account: JobRuns = field(default_factory=JobRuns)
     running: Mapping[str, int] = field(default_factory=dict)
     _cancelled: frozenset[str] = frozenset()
+    # The jobs that have returned, each with the gates that it has known; None if they are outdated.
+    _returned: Mapping[str, _OpenGates | None] = field(default_factory=dict)
     _operates: bool = False
     _hesitates_until_s: float = inf
     _postponed: tuple[Resign | SetAway, ...] = ()
@@ -75,10 +89,19 @@ class MasterJobs:
             self._postponed += (event,)
         return bool(self._postponed)
 
+    def exited(self, now: float, membership: Membership, event: MasterJobExited) -> None:
+        """Note that a job has returned or failed without being cancelled."""
+        self.account.exited(now, event)
+        if not event.error and (gates := _open_gates(membership)) is not None:
+            # The node may have switched between the job's question and its return.
+            has_missed = any(version <= gates.final for version in event.closed_gates)
+            self._returned = {**self._returned, event.name: None if has_missed else gates}
+
     def ended(self, now: float, name: str) -> tuple[Resign | SetAway, ...]:
         """Note that a job has ended. After the last one, return the commands that have waited."""
         self.running = {other: epoch for other, epoch in self.running.items() if other != name}
         self._cancelled -= {name}
+        self._forget_return(name)
         self.account.ended(now, name)
         if self.running:
             return ()
@@ -93,11 +116,8 @@ class MasterJobs:
         own = self._runnable(now, membership)
         return self.holding.take(now, record, (name for name in vacant if name in own))
 
-    def needs_masters_lock(self, master: Master) -> bool:
+    def needs_masters_lock(self) -> bool:
         """True while the next master could begin a job that has not ended."""
-        # A master with an older peerupgrade would ignore the lock of a job that runs elsewhere.
-        if self.offers.elsewhere & master.job_plan.reserved:  # mutant: R90 handover
-            return True
         return any(name not in self.holding.locks for name in self.running)
 
     def needs_new_term(self, now: float, membership: Membership) -> bool:
@@ -135,7 +155,9 @@ class MasterJobs:
             names = tuple(name for name in own if may_add or name in self.running)
             permits |= self._permits_as_master(now, mastership, master, names)
         permits = {name: permit for name, permit in permits.items() if now < permit.until_s}
-        effects = self._run_only(now, permits) + self.holding.maintain(now, self.running)
+        effects = self._run_only(now, permits)
+        effects += self._begin_returned(now, permits, _open_gates(membership))
+        effects += self.holding.maintain(now, self.running)
         wakes = [safe_s, begins_s, self.offers.asks_s, self.holding.next_extension_s]
         wakes += [min(one.until_s, _lease_ends_s(membership)) for one in permits.values()]
         wakes_s = min((at_s for at_s in wakes if at_s > now), default=inf)
@@ -149,7 +171,7 @@ class MasterJobs:
         self.account.follow(now)
         runs = tuple(self.account.runs.values())
         # The store is told that the node operates only once its earlier operations have ended.
-        operates = membership.operating is not None and not membership.switch.draining
+        operates = membership.operating is not None and not membership.switch.finishing
         if (runs, operates) == (membership.process.runs, self._operates):
             return []
         membership.process, self._operates = replace(membership.process, runs=runs), operates
@@ -200,6 +222,21 @@ class MasterJobs:
             if name in own and lock.term >= newest
         }
 
+    def _begin_returned(
+        self, now: float, permits: Mapping[str, _Permit], gates: _OpenGates | None
+    ) -> list[Effect]:
+        """Begin the jobs again that have returned before they saw all of these gates open."""
+        effects: list[Effect] = []
+        for name, known in self._returned.items():
+            if name not in self._cancelled and gates and (known is None or known < gates):
+                self._forget_return(name)
+                self.account.began(now, permits[name].zero_ms, name)
+                effects.append(RunMasterJob(name, permits[name].epoch))
+        return effects
+
+    def _forget_return(self, name: str) -> None:
+        self._returned = {other: at for other, at in self._returned.items() if other != name}
+
     def _run_only(self, now: float, permits: Mapping[str, _Permit]) -> list[Effect]:
         """Cancel the jobs that lack a permit for their epoch, and begin the permitted ones."""
         effects: list[Effect] = []
@@ -226,6 +263,11 @@ def remember_jobs(membership: Membership) -> list[Effect]:
     past = replace(past, names=tuple(sorted({*past.names, *jobs})))
     # Without these names, a renamed job could pass as that of another program, and run twice.
     return membership.disk.save(replace(state, past_jobs=past))  # mutant: R90 past
+
+
+def _open_gates(membership: Membership) -> _OpenGates | None:
+    operating = membership.operating
+    return None if operating is None else _OpenGates(operating, membership.provisional or operating)
 
 
 def _may_begin_at_s(master: Master, mastership: Mastership) -> float:

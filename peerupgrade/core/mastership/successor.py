@@ -1,9 +1,9 @@
 """Finds the member that should be master, because it would run more of the master jobs.
 
 Theory of operation: a job runs whichever node is master (see `job_offers`). Even so, the role moves
-to the member with the most jobs, and then with the newest release. The jobs of a single program may
-rely on their node being the master. And older releases of peerupgrade run jobs only as master, and
-pass the role on in this very order, so that any other one would send it back and forth.
+to the member with the most jobs, and then with the newest release, because the jobs of a single
+program may rely on their node being the master. Every release of peerupgrade must pass the role on
+in this very order, or two of them would send it back and forth.
 
 The role also moves away from a master whose job is failing (R78), but only to a member with the
 same jobs. That member must not have failed in the same round, which is a chain of failures on one
@@ -61,12 +61,6 @@ def living_one(snapshot: Snapshot, names: AbstractSet[str], liveness: Liveness) 
     return alive[snapshot.record.epoch % len(alive)] if alive and snapshot.record else ""
 
 
-def outranks(member: Member, master: Member) -> bool:
-    """True if a master should hand its role to a member for the sake of that member's jobs."""
-    jobs = job_set_of(member)
-    return jobs is not None and _is_above(jobs, job_set_of(master))
-
-
 def _is_above(other: JobSet, own: JobSet | None) -> bool:
     return own is None or (other > own and other.names != own.names)
 
@@ -86,11 +80,10 @@ def _better_members(
     if master is None or own is None or not failing:
         return
     tried = _tried(snapshot, min(run.since_ms for run in failing), now_ms)
-    untried = groups.names_where(snapshot, _reports_runs) - tried - {master.id}
     for jobs in sorted(sets, reverse=True):
         # Such a member has the same jobs, and would not pass the role on to another program.
         if above(jobs) == above(own):
-            yield sets[jobs] & untried
+            yield sets[jobs] - tried - {master.id}
 
 
 def _tried(snapshot: Snapshot, since_ms: int, now_ms: int) -> set[str]:
@@ -106,8 +99,3 @@ def _tried(snapshot: Snapshot, since_ms: int, now_ms: int) -> set[str]:
             else:  # that member has ended the previous round
                 wait_ms = min(2 * (until_ms - first_ms), _ROUND_MS_MAX)
     return tried if now_ms < since_ms + wait_ms else set()
-
-
-def _reports_runs(member: Member) -> bool:
-    """False for an older release, which would keep the role although its job fails, too."""
-    return member.process.runs is not None

@@ -19,8 +19,6 @@ from msgspec.structs import replace
 from peerupgrade.core.model.record import ClusterRecord
 
 _USUAL_S = 1.0  # the longest time that members normally need to acknowledge a raise
-# Masters below this protocol level do not understand direct acknowledgements.
-_DIRECT_ACK_LEVEL = 2
 
 
 class Announcement(Struct, frozen=True):
@@ -48,7 +46,7 @@ def only_announces_raise(saved: ClusterRecord | None, record: ClusterRecord) -> 
 
     Such a record only bars older releases from joining, and changes nothing that a member acts on.
     """
-    if saved is None or not record.is_raising or record.level < _DIRECT_ACK_LEVEL:
+    if saved is None or not record.is_raising:
         return False
     # All other fields are compared, because a record with any other change must be saved at once.
     return saved == replace(  # mutant: R19d

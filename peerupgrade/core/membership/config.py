@@ -7,21 +7,25 @@ from collections.abc import Mapping
 import msgspec
 
 from peerupgrade.core.model.hooks import HookPhase
-from peerupgrade.core.model.levels import HIGHEST_LEVEL
+from peerupgrade.core.model.levels import HIGHEST_LEVEL, OLDEST_PEER
 from peerupgrade.core.model.member import Profile
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
 
 
-class _OwnProfile(Profile, frozen=True, kw_only=True):
-    """A `Profile` with the defaults of this release of peerupgrade, and not of the oldest one."""
+class OwnProfile(Profile, frozen=True, kw_only=True):
+    """A `Profile` with the defaults of a running node, instead of those of a stored entry."""
 
     highest_level: int = HIGHEST_LEVEL
+    release: str = OLDEST_PEER  # the runtime gives the exact one
     has_own_program: bool = True  # False for an agent, whose program runs beside it
+    reversible: Mapping[str, tuple[Version, ...]] | None = msgspec.field(default_factory=dict)
+    backlogs: tuple[str, ...] | None = ()
+    takes_job_locks: bool = True
     reports_probes: bool = True
 
 
-class NodeConfig(_OwnProfile, frozen=True):
+class NodeConfig(OwnProfile, frozen=True):
     """The configuration of a node: its name, its versions, its lease and its program's features."""
 
     id: str
@@ -30,7 +34,7 @@ class NodeConfig(_OwnProfile, frozen=True):
     scheme: str = PEP440.text  # how the node parses versions
     lease_s: float = 0.0
     lease_margin_s: float = 1.0  # the longest guarded operation
-    check_in_s: float = 5.0  # the longest time between two reports; 0: none, as in older releases
+    check_in_s: float = 5.0  # the longest time between two reports; 0: none, for simulations
     # Versions for which the program has registered hooks, by phase. An agent has a key without
     # versions for each of its commands; see `HookPhase.command`.
     steps: Mapping[str, frozenset[Version]] = msgspec.field(default_factory=dict)
@@ -81,8 +85,8 @@ class NodeConfig(_OwnProfile, frozen=True):
             if versions
         }
         for phase in HookPhase:
-            # Masters with an older peerupgrade look only at the key of the phase when they decide
-            # to hand their role to a member with hooks. So a command is announced under both keys.
+            # The key of the phase shows that the member has a hook, and the other key that this
+            # hook is a command.
             if phase.command in self.steps:
                 announced[str(phase)] = announced[phase.command] = (self.installed,)
         return announced

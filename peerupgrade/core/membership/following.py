@@ -303,14 +303,14 @@ class Follower:
             return [Persist(self._own.disk.wanted)]
         return self.prepare_unconfirmed() + self.adopt_acting_version() + self.request_next(now)
 
-    def drained(self, now: float, attempt: int) -> list[Effect]:
+    def operations_finished(self, now: float, attempt: int) -> list[Effect]:
         """Confirm the latest switch, now that the operations from before it have ended (R15)."""
-        return self.request_next(now) if self._own.switch.end_drain(attempt) else []
+        return self.request_next(now) if self._own.switch.end_finishing(attempt) else []
 
     def still_running(self, now: float, attempt: int, operation: str) -> list[Effect]:
         """Tell the store which long-running operation delays this node's switch of versions."""
         own = self._own
-        if attempt != own.switch.attempt or not own.switch.draining:
+        if attempt != own.switch.attempt or not own.switch.finishing:
             return []
         own.switch.running = SwitchFailure(SwitchObstacle.RUNNING_OPERATION, operation).text
         return self.request_next(now)

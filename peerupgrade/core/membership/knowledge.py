@@ -25,7 +25,7 @@ from peerupgrade.core.membership.registration import (
     NodeFacts,
     Registration,
 )
-from peerupgrade.core.membership.reports import reported_health, required_if_new
+from peerupgrade.core.membership.reports import required_if_new
 from peerupgrade.core.membership.switching import (
     OperatingState,
     incompatibility,
@@ -92,6 +92,7 @@ class Membership:
     store_failure: str = ""  # why the last request failed
     store_failed_s: float | None = None  # since when requests have failed
     checked_in_s: float = -inf  # when the store last accepted a report or a registration
+    store_ahead_s: float = inf  # the store's clock is at most this far ahead of the node's
     now_s: float = 0.0  # the time of the input that is being handled
     state_since_s: float = 0.0
     lease: Lease = field(init=False)
@@ -325,9 +326,9 @@ class Membership:
             self.config,
             self.persisted_state,
             self.operating,
-            self._is_draining,
+            self._is_finishing,
             self.failure or self.switch.running or self.contracted or self.uncontracted,
-            reported_health(self.config, health, self.view.record if self.view else None),
+            health,
             self.preparation,
             self.epoch_seen,
             self.switch,
@@ -336,7 +337,7 @@ class Membership:
         )
 
     @property
-    def _is_draining(self) -> bool:
+    def _is_finishing(self) -> bool:
         """True until the program has left a previous or withdrawn version in all operations."""
         record = self.persisted_state.record
         probation = record.probation if record is not None else None
@@ -345,7 +346,7 @@ class Membership:
             return True
         # A record without the probation may be on disk before the provisional behaviour is off. The
         # node must not confirm the withdrawal in between (R37).
-        return self.switch.draining or self.provisional not in may_be_on  # mutant: R37 disk
+        return self.switch.finishing or self.provisional not in may_be_on  # mutant: R37 disk
 
     @property
     def may_operate(self) -> bool:

@@ -7,6 +7,7 @@ moment before the renewal was sent, so the node's own lease never outlasts the s
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import inf
 
 from peerupgrade.core.messages.effects import Effect, Timer
 from peerupgrade.core.messages.timers import Timers
@@ -21,11 +22,12 @@ class Lease:
     duration_s: float
     timers: Timers
     deadline_s: float = 0.0
+    renewed_s: float = -inf  # a new worker of a server inherits this from its predecessor
     returns_until_s: float = 0.0  # operations wait for the next admission until then
 
     def renew(self, asked_s: float) -> None:
         """Extend the lease from `asked_s`, when the request that the store confirmed was sent."""
-        self.deadline_s = asked_s + self.duration_s
+        self.renewed_s, self.deadline_s = asked_s, asked_s + self.duration_s
 
     def expect_return(self, now: float) -> None:
         """Let operations wait instead of failing, because an admission is due within seconds."""

@@ -31,8 +31,8 @@ def _before_the_switch(before: ClusterRecord, after: ClusterRecord) -> Iterator[
         yield Emit(EventName.RELEASED, "", "The hold has ended, so the acting version may rise.")
     for hold in holds:
         if hold not in earlier:
-            sentence = explained(f"{hold.by} holds the acting version", hold.shown_reason)
-            yield Emit(EventName.HELD, f"by {hold.by}: {hold.shown_reason}", sentence)
+            sentence = explained(f"{hold.by} holds the acting version", hold.reason)
+            yield Emit(EventName.HELD, f"by {hold.by}: {hold.reason}", sentence)
     if after.floor != before.floor and after.is_raising:
         yield Emit(
             EventName.FLOOR,

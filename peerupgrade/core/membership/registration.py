@@ -69,7 +69,7 @@ class NodeFacts(Struct, frozen=True):
     Attributes:
         saved: The state on disk.
         operating: Its operating version; None while the node does not serve.
-        draining: Whether operations that began before its last switch of versions are still
+        finishing: Whether operations that began before its last switch of versions are still
             running.
         failure: Why the node cannot confirm the acting version, such as an error of a callback.
         health: The health of the program; None if it is not monitored.
@@ -81,7 +81,7 @@ class NodeFacts(Struct, frozen=True):
     config: NodeConfig
     saved: PersistedState
     operating: Version | None
-    draining: bool
+    finishing: bool
     failure: str
     health: Health | None
     preparation: TurnProgress | None
@@ -407,7 +407,7 @@ class Registration:
     def _member(self, facts: NodeFacts, number: int) -> Member:
         """Describe this node as a member, for a store that may have lost its registration."""
         serves = self.registered and self.member_state is not MembershipState.STANDBY
-        operates = serves and facts.operating is not None and not facts.draining
+        operates = serves and facts.operating is not None and not facts.finishing
         saved = facts.saved.record
         confirmed = operates and saved is not None and saved.acting == facts.operating
         due = Reported(
@@ -440,7 +440,7 @@ class Registration:
             self.member_state,
             facts.config.installed,
             facts.config.lowest,
-            acknowledged_revision(reported, record, facts.saved, draining=facts.draining),
+            acknowledged_revision(reported, record, facts.saved, finishing=facts.finishing),
             reported.operating,
             reported.operating_revision,
             facts.failure,
@@ -454,7 +454,7 @@ class Registration:
             return due
         switched = facts.operating is not None and facts.operating == saved.acting
         # A version is confirmed only when the operations of the previous one have ended (R15).
-        settled = switched and not facts.draining  # mutant: R15
+        settled = switched and not facts.finishing  # mutant: R15
         if settled and reported.operating_revision < record.raised_revision:
             due = replace(
                 due,

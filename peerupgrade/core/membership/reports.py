@@ -10,17 +10,14 @@ from msgspec.structs import replace
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.requests import Admit, Report
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.member import (
     NOTHING_SEEN,
     Health,
-    HealthState,
     Member,
     MembershipState,
     ProcessReport,
     is_healthy,
 )
-from peerupgrade.core.model.notes import BAKE_NOTE
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.schemes import last_listed
@@ -63,7 +60,7 @@ class Reported(Struct, frozen=True):
 
 
 def acknowledged_revision(
-    reported: Reported, record: ClusterRecord, saved: PersistedState, *, draining: bool
+    reported: Reported, record: ClusterRecord, saved: PersistedState, *, finishing: bool
 ) -> int:
     """Return the revision of the cluster record that this node should acknowledge.
 
@@ -76,7 +73,7 @@ def acknowledged_revision(
     if record.repartition is not None:
         due = max(due, record.repartition.revision)
     # A withdrawal counts only when the operations with the provisional behaviour have ended.
-    if not draining:  # mutant: R37 operations
+    if not finishing:  # mutant: R37 operations
         due = max(due, record.withdrawn_revision)
     # Only what is on disk is acknowledged, because a crash would make the node forget the rest.
     if known is not None and known.revision >= due:  # mutant: R36e
@@ -111,25 +108,6 @@ def required_if_new(
     return replace(health, required=True, awaits_hooks=not is_healthy(health)) if is_new else health
 
 
-def reported_health(
-    config: NodeConfig, health: Health | None, record: ClusterRecord | None
-) -> Health | None:
-    """Return the program's health as the node reports it to the store.
-
-    A node can ask for a bake time, for which a release must run before the acting version rises.
-    Masters with an old release of peerupgrade (below protocol level 4) ignore that request. To make
-    them wait anyway, a healthy program with a newer release is reported as not ready (R50).
-    """
-    if not config.bake_ms or record is None or record.level >= levels.BAKE_TIME:
-        return health
-    if record.floor is None or config.installed <= record.floor or not is_healthy(health):
-        return health
-    if record.bake is not None and record.bake.is_over:
-        return health
-    answers = health.answers if health else ()
-    return Health(HealthState.UNKNOWN, BAKE_NOTE, required=True, answers=answers)
-
-
 def make_report(
     config: NodeConfig, incarnation: int, generation: str, due: Reported, number: int
 ) -> Report:
@@ -159,8 +137,7 @@ def may_catch_up(config: NodeConfig, saved: PersistedState) -> bool:
 
     If its disk shows that it has had a newer release, somebody has put the older one back by hand.
     """
-    # Release 0.4.0 of peerupgrade does not save `newest_release`, so the acting version counts,
-    # too.
+    # A saved state may lack `newest_release`, so the acting version counts, too.
     acting = saved.record.acting if saved.record is not None else None
     had = filter(None, (saved.newest_release, acting))
     # Catching up would undo an installation that an operator has made on purpose.

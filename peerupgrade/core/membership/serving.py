@@ -11,7 +11,8 @@ program serves *unconfirmed*: at the version that it had last, and without writi
 The second case trades a guarantee for availability. An ephemeral node, one in a container, that
 cannot reach a working store is forgotten after its lease, so the acting version can rise while it
 still serves (R6, R19). If its release is older, that takes at least the bake time, for which all
-members must run a release before it is activated (R50).
+members must run a release before it is activated (R50). If it is not, `closed_gates` limits for how
+long the node keeps a gate closed.
 """
 
 from __future__ import annotations

@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.effects import (
-    Drain,
     Effect,
+    FinishOperations,
     Operate,
     PersistedState,
     Switch,
@@ -50,7 +50,7 @@ class OperatingState:
     unfinished: Version | None = None
     attempt: int = 0
     failures: int = 0  # consecutive failures of callbacks
-    draining: bool = False
+    finishing: bool = False
     running: str = ""  # an operation of the previous version that has not ended for a while
     has_operated: bool = False
     last: Behaviour | None = None  # what the program was last told, even if the node has stopped
@@ -105,11 +105,11 @@ class OperatingState:
         `raised_revision` is the revision of the cluster record that made it the acting version.
         """
         self.operates_since_s = now_s
-        self.version, self.draining, self.has_operated = version, True, True
+        self.version, self.finishing, self.has_operated = version, True, True
         self.running, self.unfinished = "", None
         self.raised_revision, self.provisional = raised_revision, None
         self.last = Behaviour(version)
-        return [Operate(version, ""), Drain(Behaviour(version), self.attempt)]
+        return [Operate(version, ""), FinishOperations(Behaviour(version), self.attempt)]
 
     def behave(self, provisional: Version | None) -> list[Effect]:
         """Turn on the provisional behaviour of the next version, or with None turn it off.
@@ -119,23 +119,23 @@ class OperatingState:
         """
         if self.version is None or provisional == self.provisional:
             return []
-        self.provisional, self.draining = provisional, True
+        self.provisional, self.finishing = provisional, True
         self.last = Behaviour(self.version, provisional)
         self.attempt += 1
-        return [Drain(Behaviour(self.version, provisional), self.attempt)]
+        return [FinishOperations(Behaviour(self.version, provisional), self.attempt)]
 
-    def end_drain(self, attempt: int) -> bool:
+    def end_finishing(self, attempt: int) -> bool:
         """Note that earlier operations have ended; False if `attempt` is not the latest switch."""
         if attempt != self.attempt:
             return False
-        self.draining, self.running = False, ""
+        self.finishing, self.running = False, ""
         return True
 
     def stop(self, reason: str) -> list[Effect]:
         """Stop operating at any version, because the node is suspended or out of service."""
         if self.version is None:
             return []
-        self.version, self.provisional, self.draining = None, None, False
+        self.version, self.provisional, self.finishing = None, None, False
         self.running, self.unfinished = "", None
         return [Operate(None, reason)]
 

@@ -47,8 +47,7 @@ def is_release_in_use(snapshot: Snapshot, config: NodeConfig) -> bool:
     if reason_to_refuse(snapshot, config.id, config.installed, config.collections):
         return False
     verification, missing = snapshot.quarantine_until_ms, []
-    # The serving members are added to the store's list, because nodes with an older peerupgrade do
-    # not appear in it.
+    # The serving members are added to the store's list, because that list has a limit.
     in_use: list[Member | ServedRelease] = [
         release for release in snapshot.served if release.verification == verification
     ]

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypeAlias
+from typing import TypeAlias
 
 from msgspec import Struct
 
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.member import Member, StoppedNode
 from peerupgrade.core.model.record import ClusterRecord
 
@@ -65,7 +64,7 @@ class MasterHeartbeat(Struct, frozen=True):
 class LockReleased(Struct, frozen=True):
     """The broadcast that others may compete for the lock now; a `successor` gets a head start."""
 
-    successor: Annotated[str, levels.ANY] = ""
+    successor: str = ""
 
 
 class JobsVacant(Struct, frozen=True):

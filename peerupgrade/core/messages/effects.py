@@ -5,7 +5,8 @@ The input that reports the result of each effect:
     CallStore      -> StoreReplied          CallLock   -> LockReplied
     Persist        -> Persisted | PersistFailed
     Switch         -> Switched | SwitchFailed
-    Drain          -> Drained               RunHooks   -> HooksDone | HooksFailed
+    RunHooks       -> HooksDone | HooksFailed
+    FinishOperations -> OperationsFinished
     WatchMembers   -> BroadcastReceived(Subscribed)
     SetTimer       -> TimerFired            RunProbes  -> Probed
     MeasureChecks  -> ChecksMeasured
@@ -17,7 +18,7 @@ The input that reports the result of each effect:
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated, TypeAlias
+from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -25,7 +26,6 @@ from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.locks import LockRequest
 from peerupgrade.core.messages.packets import Packet
 from peerupgrade.core.messages.requests import Request, StoredDocument
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.job_locks import PastJobs
@@ -44,21 +44,21 @@ class PersistedState(Struct, frozen=True):
     record: ClusterRecord | None = None  # the newest cluster record that the node has applied
     epoch: int = 0  # the highest epoch that the node knows
     turn_progress: TurnProgress | None = None  # the progress of its latest upgrade
-    # The address of the store that admitted it; "" if that is unknown, as in older releases.
-    store: Annotated[str, levels.ANY] = ""
+    # The address of the store that admitted it; "" if that is unknown.
+    store: str = ""
     # The release with which the store last confirmed it; None if it is not a member.
-    confirmed: Annotated[Version | None, levels.ANY] = None
+    confirmed: Version | None = None
     # The acting version before that of `record`, until the switch from it has succeeded.
-    owed_from: Annotated[Version | None, levels.ANY] = None
+    owed_from: Version | None = None
     # The oldest release that it was admitted with, since it last missed a raise (R70).
-    oldest_release: Annotated[Version | None, levels.ANY] = None
+    oldest_release: Version | None = None
     # Whether a failing probe counts against a new release (R46). It does not if it has failed with
-    # the old release and not passed since, or if that is unknown, as in older releases.
-    trusts_probes: Annotated[bool, levels.ANY] = False
+    # the old release and not passed since, or if that is unknown.
+    trusts_probes: bool = False
     # The newest release that it has served with, since a rollback last took one away (R84).
-    newest_release: Annotated[Version | None, levels.ANY] = None
-    # Shows whether a new job can be a renamed one (R90). Older releases drop it.
-    past_jobs: Annotated[PastJobs | None, levels.ANY] = None
+    newest_release: Version | None = None
+    # Shows whether a new job can be a renamed one (R90).
+    past_jobs: PastJobs | None = None
 
 
 class Requester(StrEnum):
@@ -151,8 +151,8 @@ class Operate(Struct, frozen=True):
     reason: str
 
 
-class Drain(Struct, frozen=True):
-    """Answer with `Drained` once all operations that began before `behaviour` have ended."""
+class FinishOperations(Struct, frozen=True):
+    """Answer with `OperationsFinished` once all operations from before `behaviour` have ended."""
 
     behaviour: Behaviour
     attempt: int
@@ -193,12 +193,16 @@ class StopMasterJob(Struct, frozen=True):
 
 
 class ConvertDocuments(Struct, frozen=True):
-    """Convert documents of a collection to the format `target` with the program's functions."""
+    """Convert documents of a collection to the format `target` with the program's functions.
+
+    They may lose the fields that an operator has accepted as `lossy`.
+    """
 
     collection: str
     target: str
     documents: tuple[tuple[str, StoredDocument], ...]
     call: int
+    lossy: tuple[str, ...] = ()
 
 
 class TurnStepOrder(Struct, frozen=True):
@@ -275,7 +279,7 @@ Effect: TypeAlias = (
     | Persist
     | Switch
     | Operate
-    | Drain
+    | FinishOperations
     | WatchMembers
     | RunHooks
     | StopHooks

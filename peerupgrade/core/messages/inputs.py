@@ -75,7 +75,7 @@ class SwitchFailed(Struct, frozen=True):
     error: str
 
 
-class Drained(Struct, frozen=True):
+class OperationsFinished(Struct, frozen=True):
     """All of the program's operations that began under the previous version have ended."""
 
     attempt: int
@@ -139,12 +139,16 @@ class HooksFailed(Struct, frozen=True):
 
 
 class MasterJobExited(Struct, frozen=True):
-    """A master job has ended by itself after `ran_s`. With an `error`, it pauses and runs again."""
+    """A master job has ended by itself after `ran_s`. With an `error`, it pauses and runs again.
+
+    `closed_gates` are those whose latest answer to the job was "closed".
+    """
 
     name: str
     error: str
     ran_s: float
     pause_s: float
+    closed_gates: frozenset[Version] = frozenset()
 
 
 class MasterJobEnded(Struct, frozen=True):
@@ -318,7 +322,7 @@ Input: TypeAlias = (
     | PersistFailed
     | Switched
     | SwitchFailed
-    | Drained
+    | OperationsFinished
     | StillRunning
     | ContractedEarly
     | ContractionWaits

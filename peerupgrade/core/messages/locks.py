@@ -51,5 +51,5 @@ def lock_token(random_bits: int, ttl_ms: int) -> str:
 
 
 def ttl_in(token: str) -> int:
-    """Return the duration in a token; 0 if it is from an older release, which leaves it out."""
+    """Return the duration in a token; 0 if it has none."""
     return int(token.partition("/")[2] or 0)

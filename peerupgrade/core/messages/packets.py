@@ -15,12 +15,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import Annotated, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 
@@ -51,8 +50,7 @@ class Heartbeat(Struct, frozen=True):
             node itself.
         zone, labels: Its configured zone, and as many of its labels as fit.
         is_closed, announced: The same as in its `ProcessReport`.
-        lags: Whether it operates at another version than the settled record implies. None comes
-            from an older release of peerupgrade, which must be told of every switch.
+        lags: Whether it operates at another version than the settled record implies.
     """
 
     id: str
@@ -67,9 +65,9 @@ class Heartbeat(Struct, frozen=True):
     reported_by: str = ""
     zone: str = ""
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
-    is_closed: Annotated[bool, levels.ANY] = False
-    announced: Annotated[int, levels.ANY] = 0
-    lags: Annotated[bool | None, levels.ANY] = None
+    is_closed: bool = False
+    announced: int = 0
+    lags: bool = False
 
 
 def fitting_labels(labels: Mapping[str, str]) -> Mapping[str, str]:

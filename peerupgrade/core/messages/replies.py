@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from peerupgrade.base.wording.sentences import with_detail
 from peerupgrade.core.messages.requests import StoredDocument
+from peerupgrade.core.model.collections import AcceptedLoss
 from peerupgrade.core.model.member import Member, MembershipState, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
@@ -183,7 +184,10 @@ class Written(Struct, frozen=True):
 
 
 class Mismatch(Struct, frozen=True):
-    """Nothing was written, because the document of change number `index` now has this `stamp`."""
+    """Nothing was written, because the document of change number `index` now has this `stamp`.
+
+    A write that keeps the expiry gets this reply with 0 if there is no such document.
+    """
 
     index: int
     stamp: int
@@ -272,15 +276,16 @@ class Moved(Struct, frozen=True):
     parts: Mapping[str, tuple[str, int]]
 
 
-class Share(Struct, frozen=True):
+class Batch(Struct, frozen=True):
     """A batch of documents to convert, between the cursors `start` and `end` of a scan."""
 
     start: str
     end: str
     documents: tuple[tuple[str, StoredDocument], ...]
+    accepted: AcceptedLoss = AcceptedLoss()
 
 
-class NoShare(Struct, frozen=True):
+class NoBatch(Struct, frozen=True):
     """The store has no batch of shared documents for this node to convert to a new format now.
 
     Any converted documents that came with the request were written.
@@ -318,7 +323,7 @@ class Resolved(Struct, frozen=True):
     Attributes:
         replaced, unreadable: How many skipped documents were not restored, because their key is in
             use again, or because of their format. After a skip, `replaced` is the number of
-            documents that were skipped earlier under the same keys, and are now overwritten.
+            documents that stay parked, because others are skipped under their keys.
     """
 
     count: int
@@ -335,8 +340,8 @@ DataReply: TypeAlias = (
     | Scanned
     | Imported
     | Removed
-    | Share
-    | NoShare
+    | Batch
+    | NoBatch
     | NothingToConvert
     | Audited
     | Resolved

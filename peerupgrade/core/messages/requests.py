@@ -13,6 +13,7 @@ from typing import TypeAlias
 import msgspec
 from msgspec import Struct
 
+from peerupgrade.core.model.collections import AcceptedLoss
 from peerupgrade.core.model.holds import Freeze, Hold, HoldList
 from peerupgrade.core.model.job_locks import JobPair, Offers
 from peerupgrade.core.model.member import (
@@ -22,6 +23,7 @@ from peerupgrade.core.model.member import (
     MembershipState,
     ProcessReport,
     Profile,
+    VanishedMember,
 )
 from peerupgrade.core.model.migration_notes import MigrationNote
 from peerupgrade.core.model.record import (
@@ -274,6 +276,16 @@ class SetBake(Struct, frozen=True):
     schema_bakes: tuple[SchemaBake, ...] = ()
 
 
+class SetVanished(Struct, frozen=True):
+    """Replace the notes about vanished members, if the record still has this `revision`."""
+
+    revision: int
+    vanished: tuple[VanishedMember, ...]
+    kind: str
+    by: str
+    reason: str
+
+
 class SetRepartition(Struct, frozen=True):
     """Announce another number of partitions, if the record still has this `revision`."""
 
@@ -420,7 +432,7 @@ class SaveHook(Struct, frozen=True):
 
 
 class DecideMigration(Struct, frozen=True):
-    """Replace the notes about migrations. With `is_done`, also record one migration as finished."""
+    """Replace the notes about migrations. With `is_done`, also record one hook as finished."""
 
     revision: int
     notes: tuple[MigrationNote, ...]
@@ -430,6 +442,7 @@ class DecideMigration(Struct, frozen=True):
     kind: str
     by: str
     reason: str = ""
+    phase: str = "migration"
 
 
 class SkipMigration(Struct, frozen=True):
@@ -493,6 +506,7 @@ ControlRequest: TypeAlias = (
     | SetDowngrade
     | SetFreezes
     | SetBake
+    | SetVanished
     | SetRepartition
     | TakeSlot
     | ReturnSlot
@@ -558,6 +572,13 @@ class Delete(Struct, frozen=True):
     expect: int | None = None
 
 
+class Author(Struct, frozen=True):
+    """The master job that makes a write, and its epoch. For a hook, `job` is empty."""
+
+    job: str
+    epoch: int
+
+
 class Write(Struct, frozen=True):
     """Change documents of one collection atomically, assuming the partitions of `layout`."""
 
@@ -565,13 +586,15 @@ class Write(Struct, frozen=True):
     collection: str
     changes: tuple[Put | Delete, ...]
     layout: int = 0
+    author: Author | None = None
 
 
 class Fetch(Struct, frozen=True):
-    """Read documents of one collection of shared data by their keys."""
+    """Read documents of one collection of shared data by their keys, or its `skipped` ones."""
 
     collection: str
     keys: tuple[str, ...]
+    skipped: bool = False
 
 
 class Scan(Struct, frozen=True):
@@ -623,30 +646,32 @@ class Conversion(Struct, frozen=True):
     stamp: int
     payload: bytes = b""
     error: str = ""
-    lost: tuple[str, ...] | None = None  # the fields that it loses; None unless it goes back
+    lost: tuple[str, ...] = ()  # the fields, if the error is that they would be lost
 
 
 class Convert(Struct, frozen=True):
-    """Write a batch of shared documents in their new format, and ask for the next batch ("share").
+    """Write a batch of shared documents in their new format, and ask for the next batch.
 
     In the same transaction, the store notes how far the conversion has come.
 
     Attributes:
         target: The format to convert to.
-        share_start, share_end: The cursors of the share that `results` belong to; "" if there is
+        batch_start, batch_end: The cursors of the batch that `results` belong to; "" if there is
             none.
-        count: About how many documents the next share should cover.
-        lease_ms: How long the next share is reserved for this node.
+        count: About how many documents the next batch should cover.
+        lease_ms: How long the next batch is reserved for this node.
+        accepted: The loss that was accepted when the batch was read.
     """
 
     origin: Origin
     collection: str
     target: str
-    share_start: str = ""
-    share_end: str = ""
+    batch_start: str = ""
+    batch_end: str = ""
     results: tuple[Conversion, ...] = ()
     count: int = 100
     lease_ms: int = 3000
+    accepted: AcceptedLoss = AcceptedLoss()
 
 
 class Audit(Struct, frozen=True):
@@ -669,13 +694,19 @@ DROP_PAGE = 2000  # as in resolve.lua
 class Resolve(Struct, frozen=True):
     """Apply an operator's `action` to one parked document, or with "" as `key` to all of them.
 
-    It is "retry", "delete", or "skip", which sets them aside unconverted.
+    It is "retry", "delete", or "skip", which sets them aside unconverted. A document stays parked
+    if another one is skipped under its key. The action "discard" deletes skipped documents.
+
+    The action "accept" replaces the loss that is `accepted` for the collection.
 
     The action "drop" instead deletes the documents with one of the `formats` from the next
     `DROP_PAGE` documents, parked or not. Without formats, it only writes `done` to the history.
 
     The action "restore" brings back skipped documents that have one of the `formats`, unless their
     key is in use again.
+
+    After a retry or a restore, the cluster record calls for a conversion, also without an upgrade.
+    Only the cluster's own store may change that record, so a partition is told `is_final=False`.
     """
 
     collection: str
@@ -684,6 +715,8 @@ class Resolve(Struct, frozen=True):
     by: str
     done: int = 0  # the number of documents to which the partitions have already applied it
     formats: tuple[str, ...] = ()
+    accepted: AcceptedLoss = AcceptedLoss()
+    is_final: bool = True
 
 
 OperatorRequest: TypeAlias = (
@@ -694,6 +727,7 @@ OperatorRequest: TypeAlias = (
     | SetDowngrade
     | SetFreezes
     | SetBake
+    | SetVanished
     | SetRepartition
     | TakeSlot
     | ReturnSlot

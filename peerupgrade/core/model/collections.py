@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from typing import Annotated
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import astuple
+
+from peerupgrade.core.model import levels
 
 KEEP_TTL = -1  # as the lifetime in a write: the document keeps the expiry that it has
 
@@ -17,20 +21,22 @@ class Parked(Struct, frozen=True):
     format: str
     error: str
     at_ms: int
+    lost: Annotated[tuple[str, ...], levels.ANY] = ()  # the fields, if it is parked for their loss
 
 
-class Losses(Struct, frozen=True):
-    """The store's count of what a conversion back has lost; see `core/data/lost_fields.py`.
+class AcceptedLoss(Struct, frozen=True):
+    """The fields that an operator has allowed one conversion of a collection to lose.
 
-    Attributes:
-        downgrade: The cluster's number of downgrades at that time, which identifies the conversion.
-        compared: The number of documents that were compared with their originals.
-        fields: For each field that was lost or changed, the number of documents.
+    `acting_order` is that of the cluster record during the conversion, so the consent holds for no
+    other. It can be given before a downgrade, for the conversion back that follows.
     """
 
-    downgrade: int = 0
-    compared: int = 0
-    fields: Mapping[str, int] = msgspec.field(default_factory=dict)
+    acting_order: tuple[int, str] = (0, "")
+    fields: tuple[str, ...] = ()
+
+    def fields_at(self, acting_order: tuple[int, str]) -> tuple[str, ...]:
+        """Return the fields that the conversion at this acting version may lose."""
+        return self.fields if acting_order == self.acting_order else ()
 
 
 class CollectionView(Struct, frozen=True):
@@ -43,11 +49,9 @@ class CollectionView(Struct, frozen=True):
         converter: The node that converts the collection; "" if none has begun.
         converted: The number of documents converted since the acting version last rose.
         started_at_ms: When that conversion began, by the store's clock.
-        former: The formats from which documents were ever converted. Release 0.4.0 and older
-            have not noted them.
-        raised_revision: The change of the acting version to which `converted` belongs.
-        losses: What the latest conversion back has lost. `merged` leaves this and `raised_revision`
-            out, because each partition may have them from another conversion.
+        former: The formats from which documents were ever converted. A stored collection may
+            lack some.
+        accepted: The latest loss that an operator has accepted.
     """
 
     counts: Mapping[str, int] = msgspec.field(default_factory=dict)
@@ -57,8 +61,7 @@ class CollectionView(Struct, frozen=True):
     converted: int = 0
     started_at_ms: int = 0
     former: frozenset[str] = frozenset()
-    raised_revision: int = 0
-    losses: Losses = Losses()
+    accepted: AcceptedLoss = AcceptedLoss()
 
 
 def merged(parts: Sequence[CollectionView]) -> CollectionView:
@@ -77,4 +80,5 @@ def merged(parts: Sequence[CollectionView]) -> CollectionView:
         converted=sum(part.converted for part in parts),
         started_at_ms=min((part.started_at_ms for part in begun), default=0),
         former=frozenset[str]().union(*(part.former for part in parts)),
+        accepted=max((part.accepted for part in parts), key=astuple, default=AcceptedLoss()),
     )

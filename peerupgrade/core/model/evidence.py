@@ -17,13 +17,10 @@ class ReleaseEvidence(StrEnum):
     EMBEDDED = "embedded"  # the node is inside the program
     ASKED = "asked"  # a version probe asks the program, which is unhealthy with a wrong answer
     NOT_CHECKED = "not checked"
-    UNKNOWN = "unknown"  # an older release of peerupgrade does not say whether it asks
 
 
 def release_evidence(member: Member) -> ReleaseEvidence:
     """Return how the release of a member's program is known."""
     if member.has_own_program:
         return ReleaseEvidence.EMBEDDED
-    if not member.reports_probes:
-        return ReleaseEvidence.UNKNOWN
     return ReleaseEvidence.ASKED if member.asks_version else ReleaseEvidence.NOT_CHECKED

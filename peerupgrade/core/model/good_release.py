@@ -45,13 +45,10 @@ def rejected_releases(record: ClusterRecord) -> tuple[Version, ...]:
     last, rollout = record.rollout_end, record.rollout
     if last is None or record.acting is None:
         return ()
-    releases = last.given_up
-    if not releases and last.kind.can_be_rolled_back and not last.phase.goes_forward:
-        releases = (last.version,)  # masters of older releases keep no list
     is_named = rollout is not None and rollout.phase.goes_forward and not rollout.task
     return tuple(
         release
-        for release in releases
+        for release in last.given_up
         if not record.acting.satisfies(release)
         and not (is_named and rollout is not None and is_build_of(rollout.version, release))
     )

@@ -27,6 +27,7 @@ class HistoryKind(Described):
     BAKE_ENDED = "bake ended", "An operator has ended the bake time early."
     PAUSED = "paused", "An operator has paused data conversion."
     RESUMED = "resumed", "An operator has resumed data conversion."
+    LOSS_ACCEPTED = "loss accepted", "An operator has allowed a conversion to lose these fields."
     RECORDS_DELETED = (
         "records deleted",
         "An operator has deleted records that no member could read.",

@@ -3,10 +3,10 @@
 Theory of operation: each operator has a hold of their own, and so have an abort and a downgrade.
 The acting version is held until the last of them has ended.
 
-Up to release 0.5.0, the record had room for one hold, which the store and masters of those releases
-still go by. That field now has a summary, which lasts as long as any hold does, and a list beside
-it has the holds themselves. An older node ignores the list. If it sets or ends a hold, the list no
-longer fits the summary, and all the holds in it count as ended, as they always have for that node.
+The store enforces the single field `hold`. So that field has a summary, which lasts as long as any
+hold does, and a list beside it has the holds themselves. A stored record may have the summary
+alone, or a list that does not fit it. The summary is then the only hold, and those in the list
+count as ended.
 """
 
 from __future__ import annotations
@@ -18,11 +18,9 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from peerupgrade.core.model.holds import EndedHold, Hold, HoldList
-from peerupgrade.core.model.notes import is_given_up_note, read_aborted, read_downgraded
+from peerupgrade.core.model.notes import is_given_up_note, read_downgraded
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.schemes import parse_scheme
 from peerupgrade.core.model.versions import Version
-from peerupgrade.errors import ConfigError
 
 _Record = TypeVar("_Record", bound=ClusterRecord)
 
@@ -73,17 +71,17 @@ def without_holds(record: _Record, is_ended: Callable[[Hold], bool], now_ms: int
     return with_holds(record, (hold for hold in holds_of(record) if not is_ended(hold)), now_ms)
 
 
-def with_moved_holds(record: _Record, move: Callable[[Hold], Hold]) -> _Record:
-    """Return the record with other times in its holds, after the store's clock has stepped."""
-    moved = tuple(map(move, holds_of(record)))
-    if not moved:
+def with_changed_holds(record: _Record, change: Callable[[Hold], Hold]) -> _Record:
+    """Return the record with `change` applied to each of its holds, none of which ends."""
+    changed = tuple(map(change, holds_of(record)))
+    if not changed:
         return record
-    return replace(record, hold=_summary(moved), hold_list=HoldList(moved, _ended(record)))
+    return replace(record, hold=_summary(changed), hold_list=HoldList(changed, _ended(record)))
 
 
 def is_of_abort(hold: Hold) -> bool:
     """True for the hold that keeps the acting version from rising to a rejected release."""
-    return hold.release is not None or read_aborted(hold.reason) is not None
+    return hold.release is not None
 
 
 def is_of_downgrade(hold: Hold) -> bool:
@@ -102,21 +100,15 @@ def _kind(hold: Hold) -> tuple[bool, ...]:
 
 def held_release(record: ClusterRecord) -> Version | None:
     """Return the release that the hold of an abort is for; None if there is no such hold."""
-    hold = next(filter(is_of_abort, holds_of(record)), None)
-    if hold is None or hold.release is not None:
-        return None if hold is None else hold.release
-    try:
-        return parse_scheme(record.scheme).parse(read_aborted(hold.reason) or "")
-    except ConfigError:
-        return None
+    return next((hold.release for hold in holds_of(record) if is_of_abort(hold)), None)
 
 
 def _summary(holds: tuple[Hold, ...]) -> Hold | None:
-    """Return the one hold that keeps an older master from raising while any of `holds` lasts."""
+    """Return the one hold that makes the store refuse a raise while any of `holds` lasts."""
     if len(holds) < 2:
         return holds[0] if holds else None
     lasting = max(holds, key=lambda hold: (hold.until_ms or inf, not is_of_abort(hold)))
-    # Such a master would end the hold of an abort by itself, although a timed one may be left.
+    # Without its list, the hold of an abort would end by itself, although a timed one may be left.
     # mutant: R97 summary
     if is_of_abort(lasting):
         return Hold(lasting.by, "a rollout was aborted, and there are other holds", lasting.at_ms)
@@ -124,9 +116,8 @@ def _summary(holds: tuple[Hold, ...]) -> Hold | None:
 
 
 def _fits(listed: HoldList, stored: Hold) -> bool:
-    """True if no older node has changed the hold since the list was written."""
+    """True if the summary has not changed since the list was written."""
     summary = _summary(listed.holds)
-    # An older master drops fields that it does not know, so the holds need not be equal.
     return summary is not None and _mark(summary) == _mark(stored)
 
 
@@ -140,5 +131,5 @@ def _ended(record: ClusterRecord) -> tuple[EndedHold, ...]:
         return ()
     if record.hold is not None and _fits(listed, record.hold):
         return listed.ended
-    # An older node has ended these, and has not noted when.
+    # These have ended with their summary, at a time that nothing has noted.
     return (*listed.ended, *(EndedHold(one.by, one.until_ms or one.at_ms) for one in listed.holds))

@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated
-
 from msgspec import Struct
 
-from peerupgrade.core.model import levels
-from peerupgrade.core.model.notes import OLD_ABORT_ADVICE
 from peerupgrade.core.model.versions import Version
 
 
@@ -18,12 +14,7 @@ class Hold(Struct, frozen=True):
     reason: str
     at_ms: int
     until_ms: int = 0  # 0 means until it is released
-    release: Annotated[Version | None, levels.ANY] = None  # after an abort; see `held_release`
-
-    @property
-    def shown_reason(self) -> str:
-        """The reason without the advice that is stored only for older masters."""
-        return self.reason.removesuffix(OLD_ABORT_ADVICE)
+    release: Version | None = None  # after an abort; see `held_release`
 
     def has_expired(self, now_ms: int) -> bool:
         """True if the hold has an end, and that time on the store's clock has come."""

@@ -1,6 +1,6 @@
 """How a member announces the names of its hooks in `Member.steps`, beside their versions.
 
-Each name is a key with a prefix for its kind. Older releases ignore such keys.
+Each name is a key with a prefix for its kind.
 """
 
 from __future__ import annotations

@@ -6,11 +6,9 @@ Names that are released or stored call them steps.
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated
 
 from msgspec import Struct
 
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.versions import Version
 
 
@@ -34,7 +32,8 @@ class HookPhase(StrEnum):
 # that a rollback is safe.
 NO_CHECKPOINT = "null"
 REVERSIBLE = '"reversible"'
-DRAIN = "drain-"  # begins the name of the migration in which a `Backlog` waits for older jobs
+# This begins the name of the migration in which a `Backlog` waits for older jobs.
+BACKLOG_WAIT = "drain-"
 
 
 class HookState(Struct, frozen=True):
@@ -61,8 +60,8 @@ class HookState(Struct, frozen=True):
     finished: bool = False
     failure: str = ""
     number: int = 0
-    has_failed: Annotated[bool, levels.ANY] = False
-    is_repeatable: Annotated[bool, levels.ANY] = False
+    has_failed: bool = False
+    is_repeatable: bool = False
 
     @property
     def key(self) -> str:
@@ -75,14 +74,14 @@ class HookState(Struct, frozen=True):
         return self.name.startswith(f"{self.phase}_command #")  # programs cannot use such a name
 
     @property
-    def may_be_drain(self) -> bool:
-        """True if it is named like a wait for older jobs; see `core/data/drains.py`."""
-        return self.phase == HookPhase.MIGRATION and self.name.startswith(DRAIN)
+    def may_be_backlog_wait(self) -> bool:
+        """True if it is named like a wait for older jobs; see `core/data/backlog_waits.py`."""
+        return self.phase == HookPhase.MIGRATION and self.name.startswith(BACKLOG_WAIT)
 
     @property
-    def is_drain(self) -> bool:
+    def is_backlog_wait(self) -> bool:
         """True if it is known to be a wait for older jobs, which changes nothing."""
-        return self.may_be_drain and self.is_repeatable
+        return self.may_be_backlog_wait and self.is_repeatable
 
     @property
     def forbids_downgrade(self) -> bool:
@@ -90,11 +89,11 @@ class HookState(Struct, frozen=True):
 
         A function of the program always rules out the downgrade. An agent's command runs for every
         version, so the same rule would forbid all downgrades. A command therefore counts only if it
-        is a migration of which some attempt has not reported that it can be reversed. A drain is
-        no function of the program, and never counts.
+        is a migration of which some attempt has not reported that it can be reversed. A backlog
+        wait is no function of the program, and never counts.
         """
         if not self.is_command:
-            return not self.is_drain
+            return not self.is_backlog_wait
         return self.phase == HookPhase.MIGRATION and self.checkpoint != REVERSIBLE
 
 

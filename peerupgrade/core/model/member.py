@@ -9,12 +9,12 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.job_locks import PastJobs
-from peerupgrade.core.model.levels import LOWEST_LEVEL
+from peerupgrade.core.model.levels import ANY, LOWEST_LEVEL
 from peerupgrade.core.model.networks import may_be_same, network_of
-from peerupgrade.core.model.notes import HealthWait, SwitchObstacle, read_failure, read_wait
+from peerupgrade.core.model.notes import SwitchObstacle, is_samples_note, read_failure
 from peerupgrade.core.model.rollout import TurnProgress
+from peerupgrade.core.model.sources import Source
 from peerupgrade.core.model.versions import Version
 
 # How long a raise waits for a node that was stopped with the old release. A reboot takes less.
@@ -77,15 +77,15 @@ class Health(Struct, frozen=True):
     note: str = ""
     required: bool = False
     restarts: int = 0
-    by_checks: Annotated[bool, levels.ANY] = False
-    down_in: Annotated[str, levels.ANY] = ""
-    awaits_hooks: Annotated[bool, levels.ANY] = False
-    answers: Annotated[tuple[ProbeAnswer, ...], levels.ANY] = ()
+    by_checks: bool = False
+    down_in: str = ""
+    awaits_hooks: bool = False
+    answers: tuple[ProbeAnswer, ...] = ()
 
     @property
-    def waits_for(self) -> HealthWait | None:
-        """What the checks still wait for, if that is why the health is unknown; otherwise None."""
-        return read_wait(self.note) if self.state is HealthState.UNKNOWN else None
+    def awaits_samples(self) -> bool:
+        """True if the health is unknown only because a check needs more samples."""
+        return self.state is HealthState.UNKNOWN and is_samples_note(self.note)
 
 
 class StartupNeed(StrEnum):
@@ -134,22 +134,26 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         announced: How often `is_closed` or the node's labels have changed.
         jobs: The names of the program's master jobs, sorted.
         runs: The jobs that the node runs, and those that were failing when it last did. This is
-            None if it has no jobs, or if its release of peerupgrade does not report them.
+            None if it has no jobs.
         waits_for_peers: Whether the program keeps asking for its peers during its startup.
         program: The command that runs in the process of an ephemeral node, whose name does not say.
+        job_sources, hook_sources: Where its jobs and hooks are defined. A hook's source is named
+            like the key of its progress.
     """
 
     failed: int = 0
     answered: int = 0
     may_vanish: bool = False
     startup_need: StartupNeed | None = None
-    has_just_failed: Annotated[bool, levels.ANY] = False
-    is_closed: Annotated[bool, levels.ANY] = False
-    announced: Annotated[int, levels.ANY] = 0
-    jobs: Annotated[tuple[str, ...], levels.ANY] = ()
-    runs: Annotated[tuple[JobRun, ...] | None, levels.ANY] = None
-    waits_for_peers: Annotated[bool, levels.ANY] = False
-    program: Annotated[str, levels.ANY] = ""
+    has_just_failed: bool = False
+    is_closed: bool = False
+    announced: int = 0
+    jobs: tuple[str, ...] = ()
+    runs: tuple[JobRun, ...] | None = None
+    waits_for_peers: bool = False
+    program: str = ""
+    job_sources: Annotated[tuple[Source, ...], ANY] = ()
+    hook_sources: Annotated[tuple[Source, ...], ANY] = ()
 
 
 NOTHING_SEEN = ProcessReport()
@@ -160,15 +164,15 @@ class Profile(Struct, frozen=True, kw_only=True):
 
     `NodeConfig`, `Admit` and `Member` inherit these fields, and both stores copy them without
     naming them. So a field that is declared here reaches every reader of the member. This is a base
-    class, not a nested struct, because all releases store a member as one flat map.
+    class, not a nested struct, because the store has a member as one flat map.
     """
 
     address: str = ""
     gossip: str = ""  # the `host:port` of its gossip; "" if it does not gossip
     # The address for gossip whose port was taken at its start. It gossips once that is free.
-    taken_gossip: Annotated[str, levels.ANY] = ""
-    # The id of its loopback interface; see `networks`. Older releases leave it empty.
-    loopback: Annotated[str, levels.ANY] = ""
+    taken_gossip: str = ""
+    # The id of its loopback interface; see `networks`.
+    loopback: str = ""
     zone: str = ""
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
     # The collections that its program can convert, each with the formats that it knows.
@@ -176,35 +180,32 @@ class Profile(Struct, frozen=True, kw_only=True):
     # Levels of the protocol that its release speaks; see `levels`.
     lowest_level: int = LOWEST_LEVEL
     highest_level: int = LOWEST_LEVEL
-    release: str = ""  # its release of peerupgrade, only for display
+    release: str = ""  # its release of peerupgrade
     prepares: bool = False  # whether it has a prepare step
-    installs_by_hand: Annotated[bool, levels.ANY] = False  # it has no install step; only for plans
-    bake_ms: Annotated[int, levels.BAKE_TIME] = 0  # the bake time that it asks for (R50)
+    installs_by_hand: bool = False  # it has no install step; only for plans
+    bake_ms: int = 0  # the bake time that it asks for (R50)
     # Whether a platform replaces it, not a rollout. Its program serves even unconfirmed (R53).
-    ephemeral: Annotated[bool, levels.ANY] = False
-    observes: Annotated[bool, levels.ANY] = False  # whether it must not cause a raise (R54)
+    ephemeral: bool = False
+    observes: bool = False  # whether it must not cause a raise (R54)
     # Whether the node is embedded in its program, so that neither can run without the other.
-    has_own_program: Annotated[bool, levels.ANY] = False
+    has_own_program: bool = False
     # Whether it installs the last good release by itself if it is below the acting version (R84).
-    catches_up: Annotated[bool, levels.ANY] = False
-    # The formats of its collections that have a `downgrade`. With None, its release of peerupgrade
-    # cannot convert documents back.
-    reversible: Annotated[Mapping[str, tuple[Version, ...]] | None, levels.ANY] = None
-    # Those of its collections in which a `Backlog` records jobs. With None, its release of
-    # peerupgrade does not say so, and takes the wait for jobs for a migration like any other.
-    backlogs: Annotated[tuple[str, ...] | None, levels.ANY] = None
-    # Whether its release of peerupgrade runs jobs on other nodes than the master (R90).
-    takes_job_locks: Annotated[bool, levels.ANY] = False
-    past_jobs: Annotated[PastJobs | None, levels.ANY] = None  # None without an earlier release
-    # Whether its release of peerupgrade reports `asks_version` and `Health.answers`.
-    reports_probes: Annotated[bool, levels.ANY] = False
-    asks_version: Annotated[bool, levels.ANY] = False  # whether it has a version probe
+    catches_up: bool = False
+    # The formats of its collections that have a `downgrade`.
+    reversible: Mapping[str, tuple[Version, ...]] | None = None
+    backlogs: tuple[str, ...] | None = None  # its collections in which a `Backlog` records jobs
+    past_jobs: PastJobs | None = None  # None without an earlier release
+    # No rule reads these two. A node sets them, and gives `reversible` and `backlogs` a value,
+    # because release 0.6.0 would otherwise refuse some commands beside it.
+    takes_job_locks: bool = False
+    reports_probes: bool = False
+    asks_version: bool = False  # whether it has a version probe
     # Whether it is an agent that has an install step, but no step that restarts the program.
-    lacks_restart: Annotated[bool, levels.ANY] = False
+    lacks_restart: bool = False
     # Whether its prepare step fetches nothing, like that of an agent without `prepare_command`.
-    prepare_only_checks: Annotated[bool, levels.ANY] = False
+    prepare_only_checks: bool = False
     # How long its settings make each turn wait for a program that works; only for plans.
-    turn_wait_ms: Annotated[int, levels.ANY] = 0
+    turn_wait_ms: int = 0
 
     def profile_fields(self) -> dict[str, Any]:
         """Return the fields of `Profile` alone, as keyword arguments for another subclass."""
@@ -245,17 +246,17 @@ class Member(Profile, frozen=True):
     joined_at_ms: int = 0
     changed_at_ms: int = 0
     health_since_ms: int = 0  # when the state of its health last changed
-    # The longest time between two of its reports; 0 for an older release, which does not check in.
-    check_in_ms: Annotated[int, levels.ANY] = 0
-    checked_in_at_ms: Annotated[int, levels.ANY] = 0
+    # The longest time between two of its reports; 0 if it does not check in.
+    check_in_ms: int = 0
+    checked_in_at_ms: int = 0
     # When the first master took office after the end of its lease. A renewal outdates this time.
-    missed_at_ms: Annotated[int, levels.ANY] = 0
+    missed_at_ms: int = 0
     # Whether this process has lost its lease before and come back, as a frozen container does.
-    has_woken: Annotated[bool, levels.ANY] = False
-    listed: Annotated[Version | None, levels.ANY] = None  # the end of its list of versions (R60)
-    process: Annotated[ProcessReport, levels.ANY] = NOTHING_SEEN
+    has_woken: bool = False
+    listed: Version | None = None  # the end of its list of versions (R60)
+    process: ProcessReport = NOTHING_SEEN
     # Whether it has had an older release under the same name (R70).
-    is_upgraded_in_place: Annotated[bool, levels.ANY] = False
+    is_upgraded_in_place: bool = False
 
     @property
     def seen_at_ms(self) -> int:
@@ -312,13 +313,32 @@ class StoppedNode(Struct, frozen=True):
     installed: Version
     at_ms: int
     is_upgraded_in_place: bool = False
-    was_serving: Annotated[bool, levels.ANY] = False
-    is_expected_back: Annotated[bool, levels.ANY] = True
+    was_serving: bool = False
+    is_expected_back: bool = True
 
     @property
     def expected_until_ms(self) -> int:
         """When a raise stops waiting for the node, by the store's clock."""
         return self.at_ms + EXPECTED_BACK_MS
+
+
+class VanishedMember(Struct, frozen=True):
+    """The note about an ephemeral member that may serve on without its store (R98).
+
+    Attributes:
+        closed: The versions with a migration whose gates it may keep closed.
+        at_ms, wait_ms: When the master has given up on it, and how long those migrations wait.
+    """
+
+    id: str
+    closed: tuple[Version, ...]
+    at_ms: int
+    wait_ms: int
+
+    @property
+    def awaited_until_ms(self) -> int:
+        """When the migrations stop waiting for the member, by the store's clock."""
+        return self.at_ms + self.wait_ms
 
 
 class ServedRelease(Struct, frozen=True):
@@ -404,9 +424,8 @@ class Tombstone(Struct, frozen=True):
     by: str
     reason: str
     at_ms: int
-    # Whether the master excluded it because its lease had ended. Older releases, which ignore this,
-    # only keep the note for longer.
-    by_lease: Annotated[bool, levels.ANY] = False
+    # Whether the master excluded it because its lease had ended.
+    by_lease: bool = False
 
 
 def is_healthy(health: Health | None) -> bool:

@@ -1,4 +1,4 @@
-"""What the cluster record notes about single migrations.
+"""What the cluster record notes about single migrations, and about `before` hooks.
 
 The progress of a migration exists only in the store, and only once it has begun. A note covers the
 time before that. It also survives the loss of the store, because members save the record to disk.
@@ -31,6 +31,19 @@ class Migration(Struct, frozen=True, order=True):
     def hook(self) -> HookState:
         """The progress of the migration before it has begun."""
         return HookState(HookPhase.MIGRATION, self.version, self.name)
+
+
+class BeforeHook(Migration, frozen=True, order=True):
+    """Identifies a `before` hook where operators deal with it as with a migration."""
+
+    def __str__(self) -> str:
+        """Name the hook as a message does."""
+        return f"hook {self.name!r} for {self.version}"
+
+    @property
+    def hook(self) -> HookState:
+        """The progress of the hook before it has begun."""
+        return HookState(HookPhase.BEFORE, self.version, self.name)
 
 
 class NoteState(StrEnum):
@@ -66,6 +79,30 @@ class MigrationNote(Struct, frozen=True, omit_defaults=True):
     def is_open(self) -> bool:
         """True while the migration waits for an operator's decision, or for the ordered run."""
         return self.state in (NoteState.LOST, NoteState.ORDERED)
+
+
+class BeforeNote(Struct, frozen=True, order=True):
+    """A `before` hook that has not finished; `core/data/before_hooks.py` explains the rules.
+
+    Attributes:
+        at_ms: When it was first noted, by the store's clock.
+        release: The release with which it was first noted.
+        member, program: A member that has registered it, and that member's command.
+        module: Where that member defines it; "" if that is unknown.
+    """
+
+    version: Version
+    name: str
+    at_ms: int
+    member: str
+    release: Version
+    program: str = ""
+    module: str = ""
+
+    @property
+    def hook(self) -> HookState:
+        """The progress of the hook before it has begun."""
+        return HookState(HookPhase.BEFORE, self.version, self.name)
 
 
 def named_migrations(steps: Mapping[str, Iterable[Version]]) -> frozenset[Migration]:

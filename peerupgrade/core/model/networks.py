@@ -15,7 +15,7 @@ BETWEEN_MACHINES = "*"
 def network_of(address: str, loopback: str) -> str:
     """Name the network of a gossip address, which is an IP address with a port.
 
-    `loopback` is the id of the node's loopback interface. Older releases register none, and their
+    `loopback` is the id of the node's loopback interface. Without one, the
     network is "", which means unknown.
     """
     if not loopback or address.startswith(("127.", "[::1]")):

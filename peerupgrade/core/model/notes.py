@@ -1,17 +1,17 @@
-"""Typed values that travel as English text, in fields that older releases show to operators.
+"""Typed values that travel as English text, in fields that operators see, too.
 
 A member reports why it has not switched in `Member.failure`, and why its program is not healthy in
-`Health.note`. Both fields are text in the store, and a master of any release may read them. So the
-wording below is part of the protocol and must not change. Only this module knows it: rules decide
-on the types and predicates below. The same applies to the note of a turn that waits for its prepare
-step, to the reason of the hold after an abort or a downgrade, and to the reason why a bake time has
+`Health.note`. Both fields are text in the store, and a master of another release may read them. So
+the wording below is part of the protocol and must not change. Only this module knows it: rules
+decide on the types and predicates below. The same applies to the note of a turn that waits for its
+prepare step, to the reason of the hold after a downgrade, and to the reason why a bake time has
 started over.
 """
 
 from __future__ import annotations
 
 import re
-from enum import Enum, StrEnum, auto
+from enum import Enum, StrEnum
 
 from msgspec import Struct
 
@@ -21,8 +21,7 @@ from peerupgrade.base.wording.sentences import with_detail
 class SwitchObstacle(Enum):
     """What keeps a member from finishing its switch, as the prefix of `Member.failure`."""
 
-    # These two hinder no switch. Older releases must not take them for a failed callback, so they
-    # begin like a running operation.
+    # These two hinder no switch. They come first, because they begin like a running operation.
     DUE_CONTRACTION = "waits for a due contraction: "
     STUCK_CONTRACTION = "waits for a stuck contraction: "
     RUNNING_OPERATION = "waits for "  # a guarded operation of the previous version
@@ -69,14 +68,6 @@ def is_prepare_note(note: str) -> bool:
     return note == PREPARE_NOTE
 
 
-def tells_of_failed_migration(evidence: str) -> bool:
-    """True if the evidence of a migration's blocker says that it has failed, rather than paused.
-
-    Older nodes tell the two apart only in these words.
-    """
-    return " failed: " in evidence
-
-
 class RollbackScope(StrEnum):
     """What an automatic rollback takes back. Each value ends the text of its history entry."""
 
@@ -84,18 +75,6 @@ class RollbackScope(StrEnum):
     ALL = "; all are rolled back"
 
 
-class HealthWait(Enum):
-    """A harmless reason why the health of a program is reported as unknown.
-
-    Either a measurement needs more samples, or the program has yet to run for the time that is
-    required before the acting version rises.
-    """
-
-    SAMPLES = auto()  # a check measures without errors, but needs more samples
-    BAKE = auto()  # the program is healthy, and holds back a master that knows no bake time
-
-
-BAKE_NOTE = "it waits for its bake_s, which needs a master with protocol level 4"
 STARTUP_NOTE = "its application has not finished its startup"
 WARM_UP_NOTE = "it answers most requests with status 503, and has a minute to warm up"
 _SAMPLES = " samples"
@@ -107,11 +86,9 @@ def samples_note(check: str, taken: int, needed: int, error: str) -> str:
     return f"{note} ({error})" if error else note
 
 
-def read_wait(note: str) -> HealthWait | None:
-    """Return what a health note says that the checks wait for; None if it says something else."""
-    if note == BAKE_NOTE:
-        return HealthWait.BAKE
-    return HealthWait.SAMPLES if note.endswith(_SAMPLES) else None
+def is_samples_note(note: str) -> bool:
+    """True for the health note of a check that measures without errors, but needs more samples."""
+    return note.endswith(_SAMPLES)
 
 
 def is_startup_note(note: str) -> bool:
@@ -124,22 +101,9 @@ def is_warm_up_note(note: str) -> bool:
     return note == WARM_UP_NOTE
 
 
-# A master of release 0.3.0 knows the hold of an abort only by the first and the last words of its
-# reason. Releases up to that one store nothing else, and drop `Hold.release` if they rewrite it.
-OLD_ABORT_ADVICE = "; to remove that release instead: peerupgrade upgrade abort --rollback"
-_ABORTED = re.compile(rf"the rollout to (\S+) was aborted.*{OLD_ABORT_ADVICE}")
-
-
 def abort_note(release: str) -> str:
     """Return the reason to store in the hold of an abort."""
-    aborted = f"the rollout to {release} was aborted, and no node has an older release"
-    return aborted + OLD_ABORT_ADVICE
-
-
-def read_aborted(reason: str) -> str | None:
-    """Return the release that the reason of an abort's hold names; None for any other reason."""
-    matched = _ABORTED.fullmatch(reason)
-    return matched[1] if matched else None
+    return f"the rollout to {release} was aborted, and no node has an older release"
 
 
 _DOWNGRADED = re.compile(r"downgraded from (\S+?)(: |$)")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from math import floor
 
-from peerupgrade.core.model.old_names import FormerDataclass
+from msgspec import Struct
 
 
-class Probing(FormerDataclass, frozen=True):
+class Probing(Struct, frozen=True):
     """Settings of the health probes, the requests or commands that test if a program works.
 
     Attributes:

@@ -14,13 +14,11 @@ from typing import TYPE_CHECKING, Annotated, TypeGuard
 
 from msgspec import Struct
 
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.holds import Freeze, Hold, HoldList
 from peerupgrade.core.model.hooks import HookPhase, Job
-from peerupgrade.core.model.levels import LOWEST_LEVEL
-from peerupgrade.core.model.member import StoppedNode
-from peerupgrade.core.model.migration_notes import MigrationNote, NoteState
-from peerupgrade.core.model.old_names import OldClusterRecord
+from peerupgrade.core.model.levels import ANY, LOWEST_LEVEL
+from peerupgrade.core.model.member import StoppedNode, VanishedMember
+from peerupgrade.core.model.migration_notes import BeforeNote, MigrationNote, NoteState
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.schemes import PEP440
@@ -51,7 +49,7 @@ class UpgradeInProgress(Struct, frozen=True):
 
     before: str  # the acting version at its start
     started_at_ms: int
-    setback: Annotated[Setback | None, levels.ANY] = None
+    setback: Setback | None = None
 
 
 class CompletedUpgrade(Struct, frozen=True):
@@ -79,8 +77,7 @@ class Downgrade(Struct, frozen=True):
             has found no document in another format.
         rollout: The rollout that installs the older release. It begins when the acting version is
             lowered. With None, the members keep their software.
-        converts_back: Whether documents in newer formats are converted back. An older master
-            refuses the downgrade because of them.
+        converts_back: Whether documents in newer formats are converted back.
     """
 
     version: Version
@@ -89,8 +86,8 @@ class Downgrade(Struct, frozen=True):
     at_ms: int
     formats: tuple[str, ...] = ()
     formats_enforced: bool = False
-    rollout: Annotated[Rollout | None, levels.DOWNGRADE_ROLLOUTS] = None
-    converts_back: Annotated[bool, levels.ANY] = False
+    rollout: Rollout | None = None
+    converts_back: bool = False
 
 
 class BackConversion(Struct, frozen=True):
@@ -134,7 +131,6 @@ class Bake(Struct, frozen=True):
 
     Attributes:
         later: Newer versions that all members have by now, each with the start of its own time.
-            An older master drops them, and begins the time of the newest again.
         was_ended: Whether an operator has ended it, which crashes do not undo.
     """
 
@@ -142,8 +138,8 @@ class Bake(Struct, frozen=True):
     began_at_ms: int
     ends_at_ms: int
     is_over: bool = False
-    later: Annotated[tuple[tuple[Version, int], ...], levels.ANY] = ()
-    was_ended: Annotated[bool, levels.ANY] = False
+    later: tuple[tuple[Version, int], ...] = ()
+    was_ended: bool = False
 
     @property
     def starts(self) -> tuple[tuple[Version, int], ...]:
@@ -195,7 +191,7 @@ class Repartition(Struct, frozen=True):
     revision: int
 
 
-class ClusterRecord(OldClusterRecord, frozen=True):
+class ClusterRecord(Struct, frozen=True):
     """The cluster's shared state in the store: its versions, its master and its rollout.
 
     The versions are None until it is a `FormedRecord`. The `revision` grows with each change.
@@ -222,7 +218,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     rollout: Rollout | None = None
     rollout_end: EndedRollout | None = None
     # The end of a task is kept apart, because the last upgrade may still be rolled back.
-    task_end: Annotated[EndedRollout | None, levels.TASKS] = None
+    task_end: EndedRollout | None = None
     downgrade: Downgrade | None = None
     downgrades: int = 0  # how often the acting version was lowered; see `acting_order`
     # This is set until all members have confirmed a downgrade, and its data is converted back.
@@ -237,32 +233,37 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     scheme: str = PEP440.text  # the version scheme of all members (R35); see `Scheme.text`
     level: int = LOWEST_LEVEL  # the protocol level (R36); see `levels`
     level_revision: int = 0  # the revision that raised the level
-    freezes: Annotated[tuple[Freeze, ...], levels.SCHEDULES] = ()
-    probation: Annotated[Probation | None, levels.SCHEDULES] = None
+    freezes: tuple[Freeze, ...] = ()
+    probation: Probation | None = None
     withdrawn_revision: int = 0  # the revision that took the last probation back
-    partitions: Annotated[int, levels.PARTITIONS] = 1  # how many the shared data has
+    partitions: int = 1  # how many the shared data has
     layout: int = 0  # the number of the layout; odd while no shared data may be written (R39)
-    repartition: Annotated[Repartition | None, levels.PARTITIONS] = None
+    repartition: Repartition | None = None
     # The era and the members' revision of the last exclusion, if there are partitions. They use it
     # to forget excluded writers; see `adapters/memory_store/fence.py`.
     exclusion: tuple[int, int] = (0, 0)
-    bake: Annotated[Bake | None, levels.BAKE_TIME] = None
-    level_bake: Annotated[LevelBake | None, levels.ANY] = None
-    schema_bakes: Annotated[tuple[SchemaBake, ...], levels.ANY] = ()
+    bake: Bake | None = None
+    level_bake: LevelBake | None = None
+    schema_bakes: tuple[SchemaBake, ...] = ()
     # The stopped nodes that the raise waits for. A wiped store gets them back from here (R70).
-    awaited: Annotated[tuple[StoppedNode, ...], levels.ANY] = ()
-    # Whether the hold of an abort has ended by itself. Up to release 0.2.0 it lasted until
-    # `peerupgrade release`, so that command still succeeds once.
-    hold_lapsed: Annotated[bool, levels.ANY] = False
-    back_conversion: Annotated[BackConversion | None, levels.ANY] = None
-    migration_notes: Annotated[tuple[MigrationNote, ...], levels.ANY] = ()
+    awaited: tuple[StoppedNode, ...] = ()
+    # Whether the hold of an abort has ended by itself. `peerupgrade release` then still
+    # succeeds once, so that a script can run it after every abort.
+    hold_lapsed: bool = False
+    back_conversion: BackConversion | None = None
+    migration_notes: tuple[MigrationNote, ...] = ()
     # The highest data version that members had saved, and that the store had lost (R85).
-    migrated: Annotated[Version | None, levels.ANY] = None
+    migrated: Version | None = None
     # The data version before the first upgrade whose migrations this store has recorded (R87).
-    first_migrated_from: Annotated[Version | None, levels.ANY] = None
+    first_migrated_from: Version | None = None
     # When a master has last moved the waits, because the store's clock had stepped forward (R96).
-    stepped_at_ms: Annotated[int, levels.ANY] = 0
-    hold_list: Annotated[HoldList | None, levels.ANY] = None
+    stepped_at_ms: int = 0
+    hold_list: HoldList | None = None
+    # The revision at which parked or skipped documents were last retried, until they are converted.
+    retried_revision: Annotated[int, ANY] = 0
+    before_notes: Annotated[tuple[BeforeNote, ...], ANY] = ()
+    # A master that ignores these notes only runs migrations without waiting for them (R98).
+    vanished: Annotated[tuple[VanishedMember, ...], ANY] = ()
 
     @property
     def open_notes(self) -> list[MigrationNote]:
@@ -387,13 +388,23 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         return is_unfinished and self.is_settled
 
     @property
+    def has_retried_documents(self) -> bool:
+        """True if an operator has put documents back, which the nodes convert without an upgrade.
+
+        A later release may delete their format, as it may once an upgrade is complete.
+        """
+        return self.retried_revision > self.raised_revision
+
+    @property
     def is_converting(self) -> bool:
         """True while nodes should convert shared data to the formats of the acting version.
 
         That begins when all members have confirmed the version. It stops while an operator has
         paused it, or while documents are moved to other partitions.
         """
-        is_due = self.is_conversion_due
+        # A downgrade that has counted the newer documents must not get further ones.
+        may_retry = self.has_retried_documents and self.is_settled and self.downgrade is None
+        is_due = self.is_conversion_due or may_retry
         # A copy that is on its way could otherwise bring back the format from before the
         # conversion.
         return is_due and self.pause is None and self.repartition is None  # mutant: R39 converting
@@ -445,6 +456,17 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         """True while migrations are due, but an operator has paused the conversion of data."""
         job = self.job
         return job is not None and job.phase is HookPhase.MIGRATION and self.pause is not None
+
+    @property
+    def job_awaits(self) -> list[VanishedMember]:
+        """The vanished members that may still write what the due migrations have to convert."""
+        job = self.job if self.vanished else None
+        # Without this wait, what such a member writes next would never be converted (R98).
+        return [  # mutant: R98 master
+            note
+            for note in self.vanished
+            if job and any(job.covers(HookPhase.MIGRATION, version) for version in note.closed)
+        ]
 
 
 if TYPE_CHECKING:

@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import StrEnum
 from functools import cached_property
-from typing import Annotated
 
 from msgspec import Struct
 
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.notes import is_prepare_note
 from peerupgrade.core.model.rollout_kinds import (
@@ -94,19 +92,19 @@ class TurnProgress(Struct, frozen=True):
     state: TurnState = TurnState.RUNNING
     attempt: int = 1
     note: str = ""
-    restores: Annotated[bool, levels.ANY] = False
-    partly_installed: Annotated[bool, levels.ANY] = False
-    task: Annotated[str, levels.TASKS] = ""
-    undo_began: Annotated[int | None, levels.ANY] = None
-    repeated_attempt: Annotated[int, levels.ANY] = 0
-    stops_first: Annotated[bool, levels.ANY] = False
-    verify_failure: Annotated[str, levels.ANY] = ""
-    has_had: Annotated[bool, levels.ANY] = False
-    replaces_half: Annotated[bool, levels.ANY] = False
-    skipped_prepare: Annotated[bool, levels.ANY] = False
-    may_return: Annotated[bool, levels.ANY] = False
-    gave_up: Annotated[bool, levels.ANY] = False
-    is_unprepared: Annotated[bool, levels.ANY] = False
+    restores: bool = False
+    partly_installed: bool = False
+    task: str = ""
+    undo_began: int | None = None
+    repeated_attempt: int = 0
+    stops_first: bool = False
+    verify_failure: str = ""
+    has_had: bool = False
+    replaces_half: bool = False
+    skipped_prepare: bool = False
+    may_return: bool = False
+    gave_up: bool = False
+    is_unprepared: bool = False
 
     @property
     def kind(self) -> TurnKind:
@@ -138,7 +136,7 @@ class TurnProgress(Struct, frozen=True):
     def is_restoring(self) -> bool:
         """True if the node is being returned to an earlier version instead of upgraded.
 
-        Release 0.1 did not store `restores`, so the order of the versions is checked, too.
+        A turn that installs a lower version does so even if `restores` is not set.
         """
         return self.restores or (not self.kind.keeps_version and self.version < self.before)
 
@@ -223,8 +221,8 @@ class Turn(Struct, frozen=True, omit_defaults=True, gc=False):
     attempt: int = 1
     abandoned: bool = False
     interrupts: int = 0
-    restores: Annotated[bool, levels.ANY] = False
-    task: Annotated[str, levels.TASKS] = ""
+    restores: bool = False
+    task: str = ""
 
     @property
     def kind(self) -> TurnKind:
@@ -261,23 +259,23 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         downgrade: Whether the members get an older version than they have. The acting version
             cannot rise until the rollout ends.
         lowers_later: Whether a downgrade waits for the members to prepare before it lowers the
-            acting version (R45). It needs protocol level 4.
+            acting version (R45).
         converts_back: Whether a downgrade converts documents in newer formats back.
         task_given_up: The members on which the task was begun, but not completed. Their own reports
             do not tell them apart from the members that are done.
         excused: The members whose failure is not blamed on the new release (R65), because they were
             not healthy at the first turn, or an operator has resumed in spite of them. It is None
-            until the first turn, and after a master of an older release has dropped it.
+            until the first turn.
         continues: The id of the aborted rollout of the same version that came before, or "". The
             members that it has upgraded are judged as if this one had done so.
         last_good: The release that a rollback installs; see `good_release`. It is None in tasks and
-            downgrades, and after a master of an older release has dropped it.
+            downgrades.
         failing_before: The members whose failed requests and crashes are not blamed on the new
             release (R69), for the same reasons as in `excused`. It is None at the same times.
         others_coped: Whether the other members stayed healthy in every turn whose program was seen
             to be down (R77). It is None until such a turn has been completed.
         prepare_waived: The members that an operator has told to go back without their prepare step,
-            which has failed (R76). If a master of an older release drops it, they prepare again.
+            which has failed (R76).
     """
 
     id: str
@@ -298,21 +296,21 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     turns_done: int = 0
     turns_duration_ms: int = 0
     preparing: tuple[Turn, ...] = ()
-    prepare_only: Annotated[bool, levels.SCHEDULES] = False
+    prepare_only: bool = False
     stages_done: int = 0
     on_probation: bool = False
-    task: Annotated[str, levels.TASKS] = ""
-    downgrade: Annotated[bool, levels.DOWNGRADE_ROLLOUTS] = False
-    lowers_later: Annotated[bool, levels.PREPARED_DOWNGRADES] = False
-    task_given_up: Annotated[tuple[str, ...], levels.ANY] = ()
-    excused: Annotated[tuple[str, ...] | None, levels.ANY] = None
-    continues: Annotated[str, levels.ANY] = ""
-    last_good: Annotated[Version | None, levels.ANY] = None
-    failing_before: Annotated[tuple[str, ...] | None, levels.ANY] = None
-    others_coped: Annotated[bool | None, levels.ANY] = None
-    converts_back: Annotated[bool, levels.ANY] = False
-    prepare_waived: Annotated[tuple[str, ...], levels.ANY] = ()
-    aborted_by: Annotated[str, levels.ANY] = ""  # who owns the hold that the abort may cause
+    task: str = ""
+    downgrade: bool = False
+    lowers_later: bool = False
+    task_given_up: tuple[str, ...] = ()
+    excused: tuple[str, ...] | None = None
+    continues: str = ""
+    last_good: Version | None = None
+    failing_before: tuple[str, ...] | None = None
+    others_coped: bool | None = None
+    converts_back: bool = False
+    prepare_waived: tuple[str, ...] = ()
+    aborted_by: str = ""  # who owns the hold that the abort may cause
 
     @cached_property
     def kind(self) -> RolloutKind:
@@ -443,7 +441,7 @@ class EndedRollout(Struct, frozen=True):
             gone, an operator has ended it, and the master sets no other.
         others_coped: As in `Rollout`. If this rollout has shown nothing, it is that of the last.
         unprepared: The members that have gone back without their prepare step (R76).
-        by: The operator who has started it; "" if a master of an older release has ended it.
+        by: The operator who has started it; "" if that is unknown.
     """
 
     id: str
@@ -457,17 +455,17 @@ class EndedRollout(Struct, frozen=True):
     turns_done: int = 0
     turns_duration_ms: int = 0
     prepare_only: bool = False
-    task: Annotated[str, levels.TASKS] = ""
-    downgrade: Annotated[bool, levels.DOWNGRADE_ROLLOUTS] = False
-    all_left_out: Annotated[bool, levels.ANY] = False
-    continues: Annotated[str, levels.ANY] = ""
-    last_good: Annotated[Version | None, levels.ANY] = None
-    given_up: Annotated[tuple[Version, ...], levels.ANY] = ()
-    was_held: Annotated[bool, levels.ANY] = False
-    others_coped: Annotated[bool | None, levels.ANY] = None
-    unprepared: Annotated[tuple[str, ...], levels.ANY] = ()
-    by: Annotated[str, levels.ANY] = ""
-    aborted_by: Annotated[str, levels.ANY] = ""
+    task: str = ""
+    downgrade: bool = False
+    all_left_out: bool = False
+    continues: str = ""
+    last_good: Version | None = None
+    given_up: tuple[Version, ...] = ()
+    was_held: bool = False
+    others_coped: bool | None = None
+    unprepared: tuple[str, ...] = ()
+    by: str = ""
+    aborted_by: str = ""
 
     @property
     def kind(self) -> RolloutKind:

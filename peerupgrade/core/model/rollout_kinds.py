@@ -1,7 +1,7 @@
 """What a rollout does on the nodes (its kind), and where it is heading (its phase).
 
-Theory of operation: the stored rollout has one flag for each feature that was added over time,
-because older releases must keep reading it. Code that makes decisions never tests these flags. It
+Theory of operation: the stored rollout has one flag for each feature, and that format is
+fixed. Code that makes decisions never tests these flags. It
 asks for `kind` and `phase`, and decides with a `match` that has no default case. So whoever adds a
 kind or a phase gets a list of all the rules that must learn of it from the type checker.
 """

@@ -17,8 +17,6 @@ from msgspec import Meta
 from peerupgrade.base.reading.declarations import Declaration, about, check, declarations
 from peerupgrade.core.calendar.dates import check_moment, from_toml
 from peerupgrade.core.calendar.windows import check_window
-from peerupgrade.core.model import levels
-from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.stages import check_stages
 from peerupgrade.errors import ConfigError
 
@@ -97,7 +95,6 @@ class Strategy:
             "Probation: how long the provisional behaviour of the version is on before the acting"
             " version rises. Until then it can be taken back.",
             default="0s",
-            level=levels.SCHEDULES,
         ),
     ] = 0
     on_unhealthy: Annotated[
@@ -115,7 +112,6 @@ class Strategy:
             "Stages, for example 1,10%:1h,50%:30m: nodes to upgrade, and how long they must run"
             " before the next stage. Without a time the rollout pauses.",
             default="none",
-            level=levels.SCHEDULES,
         ),
     ] = ""
     preparing: Annotated[
@@ -133,7 +129,6 @@ class Strategy:
             'Time from which nodes may be taken down: 2026-12-20 22:00 (UTC), or "2026-12-20 22:00'
             ' Europe/Berlin".',
             default="now",
-            level=levels.SCHEDULES,
         ),
     ] = ""
     order_by: Annotated[
@@ -144,22 +139,8 @@ class Strategy:
             "Label whose values give the order of the nodes, such as wave. Nodes without it come"
             " last.",
             default="oldest version first, zone by zone",
-            level=levels.SCHEDULES,
         ),
     ] = ""
-
-    def needs_level(self) -> tuple[int, str]:
-        """Return the protocol level that the options need, and the names of those that need it.
-
-        A master that speaks only lower levels would ignore these options.
-        """
-        needed = {
-            name: declared.level
-            for name, declared in declarations(Strategy).items()
-            if declared.level > LOWEST_LEVEL and getattr(self, name) != declared.default
-        }
-        highest = max(needed.values(), default=LOWEST_LEVEL)
-        return highest, ", ".join(name for name, level in needed.items() if level == highest)
 
     @property
     def delays_raise(self) -> bool:

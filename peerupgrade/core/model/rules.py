@@ -108,6 +108,11 @@ class Rule(Described):
     DOWNGRADE_UNDER_WAY = "downgrade_under_way", "A downgrade is in progress."
     REPARTITION_UNDER_WAY = "repartition_under_way", "Records are being moved to other partitions."
     SAME_PARTITIONS = "same_partitions", "The shared data has this number of partitions already."
+    LOSSY_CONVERSION = (
+        "lossy_conversion",
+        "Records would lose fields that nobody has named as lossy.",
+    )
+    SKIPPED_RECORDS = "skipped_records", "Records that were set aside would be lost."
     PARTITIONS_IN_USE = (
         "partitions_in_use",
         "The store has forgotten an earlier move to as many partitions, whose records remain.",

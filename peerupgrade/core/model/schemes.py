@@ -28,7 +28,7 @@ from peerupgrade.errors import ConfigError, VersionError
 
 LIST = "list"
 _LIST_CHARS_MAX = 32_768  # it is in the cluster record
-_DROPPED = re.compile(r"([1-9][0-9]{0,8})-dropped")  # older releases read it as a version
+_DROPPED = re.compile(r"([1-9][0-9]{0,8})-dropped")  # it is stored like a listed version
 _LISTABLE = re.compile(rf"[0-9A-Za-z](?:{VERSION_CHARACTERS})?")
 # A commit hash, alone or as in the tags sha-9f3c2ab and 9f3c2ab-dirty.
 _HASH = re.compile(r"(?:[a-z]+-)?g?([0-9a-f]{7,64})(?:-[a-z]\w*)?", re.IGNORECASE)

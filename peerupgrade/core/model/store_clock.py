@@ -11,7 +11,7 @@ length. The two directions need different remedies.
              the beginning of each wait by the size of the step.
 
 Neither remedy makes a wait shorter than it was meant to be. A clock of our own in the store, which
-never steps, would be simpler. But older releases would go on stamping leases with the server's.
+never steps, would be simpler. But nodes of 0.6.0 would go on stamping leases with the server's.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class QuarantineWait(Struct, frozen=True):
 
 
 def quarantine_end_ms(id_: int, wait: QuarantineWait | None) -> int:
-    """Return when a quarantine ends. An older release that begins one does not update `wait`."""
+    """Return when a quarantine ends. `wait` counts only if it was stored for this very one."""
     return wait.until_ms if wait is not None and wait.id == id_ else id_
 
 

@@ -85,7 +85,7 @@ class If(StrEnum):
     FINISHED = "once the owner of the slot has finished"
 
 
-class Way(Struct, frozen=True, omit_defaults=True, gc=False):
+class Way(Struct, frozen=True, gc=False):
     """One thing that an operator can do.
 
     Attributes:

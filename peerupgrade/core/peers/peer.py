@@ -63,7 +63,7 @@ def _is_newer(heartbeat: Heartbeat, member: Member, *, is_current: bool) -> bool
         return True
     if heartbeat.announced != member.process.announced:
         return heartbeat.announced > member.process.announced
-    # Versions are not among the numbered announcements, and older releases number nothing.
+    # Versions are not among the numbered announcements.
     return not is_current and heartbeat.condition is Condition.ALIVE and heartbeat.number > 0
 
 

@@ -22,16 +22,16 @@ from peerupgrade.core.planning.risks import monitoring_warnings, platform_warnin
 from peerupgrade.core.raising.downgrade import obstacles
 from peerupgrade.core.raising.obstacles import Obstacle
 from peerupgrade.core.rollout.commands import IN_ROLLBACK
-from peerupgrade.core.rollout.downgrade import (
+from peerupgrade.core.rollout.members import takes_part
+from peerupgrade.core.rollout.offers import Offers
+from peerupgrade.core.rollout.rollback import failing_with_older
+from peerupgrade.core.rollout.rollback_command import (
     StartDowngrade,
     as_rollback,
     new_downgrade,
     repeated_rollout,
     rollout_obstacles,
 )
-from peerupgrade.core.rollout.members import takes_part
-from peerupgrade.core.rollout.offers import Offers
-from peerupgrade.core.rollout.rollback import failing_with_older
 
 
 class DowngradePlan(Struct, frozen=True):

@@ -2,7 +2,7 @@
 
 Theory of operation: all members can have a rejected release right after its rollout was aborted, or
 later, when the last node with an older release retires. A raise cannot be undone, so the master
-sets a hold. It is an ordinary hold, so masters with any release of peerupgrade respect it, and an
+sets a hold. It is an ordinary hold, so the store enforces it, and an
 operator who trusts the release after all can end it. The master ends the hold itself as soon as the
 next raise would lead to another release.
 """

@@ -32,10 +32,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.base.wording.described import Described
-from peerupgrade.core.data.lost_fields import losses_for_history
+from peerupgrade.core.data.before_hooks import due_before_notes
 from peerupgrade.core.data.migration_tracking import due_notes, with_data_version
 from peerupgrade.core.data.migrations import owed_notes
-from peerupgrade.core.data.progress import with_announced_hooks
+from peerupgrade.core.data.progress import conversion_progress, with_announced_hooks
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.holders import holds_of, without_holds
 from peerupgrade.core.model.hooks import HookPhase, Job
@@ -82,6 +82,7 @@ from peerupgrade.core.raising.downgrade import (
     refuse_downgrade,
 )
 from peerupgrade.core.raising.expected_back import awaited_nodes
+from peerupgrade.core.raising.format_blockers import converter_blockers
 from peerupgrade.core.raising.level import next_level
 from peerupgrade.core.raising.moved_waits import after_step_back, after_step_forward, is_due
 from peerupgrade.core.raising.probation import (
@@ -129,14 +130,24 @@ class DecisionKind(Described):
     RAISED = "raised", "The acting version has risen."
     SETTLED = "settled", "Every member operates at the acting version."
     STARTED = "started", "The startup for which the version rose has succeeded; migrations may run."
+    VANISHED = "member vanished", "A container may serve without its store, so migrations wait."
+    ACCOUNTED_FOR = "member accounted for", "Migrations no longer wait for a vanished container."
     MIGRATIONS_NOTED = "migrations noted", "A migration was registered, withdrawn or finished."
     MIGRATIONS_LOST = "migrations lost", "The store has lost the record of finished migrations."
     AUDITED = "audited", "A scan has found no older record, and the replicas have all writes."
     CONVERTED = "converted", "All shared data is in the new format."
+    RETRIED = (
+        "records retried",
+        "The records that an operator has retried were converted or parked.",
+    )
     COMPLETED = "completed", "The upgrade is complete."
     LEVEL_RAISED = (
         "protocol level raised",
         "Every release of peerupgrade in the cluster speaks the next protocol level.",
+    )
+    FIELDS_FILLED = (
+        "fields filled in",
+        "The record lacked fields, because an earlier release of peerupgrade had stored it.",
     )
     FORMATS_ENFORCED = (
         "newer formats refused",
@@ -261,6 +272,7 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
         or _begin_raise(snapshot, record, now_ms)
         or _raise_level(snapshot, record)
         or _track_awaited(snapshot, record, now_ms)
+        or _track_retried(snapshot, knowledge)
     )
 
 
@@ -429,6 +441,17 @@ def _track_back_conversion(snapshot: Snapshot) -> Decision | None:
     return None if resumed is None else Decision(DecisionKind.CONVERTING_BACK, resumed)
 
 
+def _track_retried(snapshot: FormedSnapshot, knowledge: MasterKnowledge) -> Decision | None:
+    """End the conversion of retried documents once none is left that a member could convert."""
+    record = snapshot.record
+    if not (record.has_retried_documents and knowledge.data_read):
+        return None
+    for collection in conversion_progress(snapshot, snapshot.now_ms):
+        if collection.target and collection.left and not converter_blockers(snapshot, collection):
+            return None
+    return Decision(DecisionKind.RETRIED, replace(record, retried_revision=0), is_routine=True)
+
+
 def _track_upgrade(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decision | None:
     """Return the decision that records the beginning of an upgrade, or its withdrawal."""
     highest = highest_installed(snapshot)
@@ -455,9 +478,10 @@ def _track_abort_hold(snapshot: FormedSnapshot, now_ms: int) -> Decision | None:
 
 def _track_migrations(snapshot: FormedSnapshot, now_ms: int) -> Decision | None:
     known, notes = snapshot.record.migration_notes, due_notes(snapshot, now_ms)
-    if notes == known:
+    before_notes = due_before_notes(snapshot, now_ms)
+    if (notes, before_notes) == (known, snapshot.record.before_notes):
         return None
-    record = replace(snapshot.record, migration_notes=notes)
+    record = replace(snapshot.record, migration_notes=notes, before_notes=before_notes)
     lost = [note for note in notes if note.state is NoteState.LOST and note not in known]
     if not lost:
         return Decision(DecisionKind.MIGRATIONS_NOTED, record, is_routine=True)
@@ -545,16 +569,16 @@ def _continue_raise(
         acting=target,
         prepared=target,
         probation=None,
+        before_notes=tuple(note for note in record.before_notes if note.version > target),
         bake=bake_after_raise(snapshot, record),
         upgrade=record.upgrade and replace(record.upgrade, setback=None),
         downgraded_from=None,
         back_conversion=back_conversion_after_raise(record, target),
         pause=pause_at_raise(snapshot, now_ms),
     )
-    # This raise may abort a conversion back, whose losses are final all the same.
-    lost = losses_for_history(snapshot) if record.converting_back_from is not None else []
-    inputs = "; ".join((_inputs(snapshot), *lost))
-    return Decision(DecisionKind.RAISED, _with_lowest_supported(raised, snapshot), inputs)
+    return Decision(
+        DecisionKind.RAISED, _with_lowest_supported(raised, snapshot), _inputs(snapshot)
+    )
 
 
 def _is_superseded(record: FormedRecord, lowest: Version) -> bool:
@@ -645,8 +669,7 @@ def _end_conversion(
         why = "no record in an older format is left"
         return Decision(DecisionKind.AUDITED, record, why, proves_data=True, needs_partitions=True)
     if record.converting_back_from is not None:
-        lost = "; ".join(losses_for_history(snapshot))
-        return Decision(DecisionKind.CONVERTED_BACK, end_back_conversion(record), lost)
+        return Decision(DecisionKind.CONVERTED_BACK, end_back_conversion(record))
     return Decision(DecisionKind.CONVERTED, with_data_version(record, migrated))
 
 

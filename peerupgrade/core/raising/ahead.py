@@ -7,7 +7,7 @@ and the store keeps that commit until every member has acknowledged the floor.
 The store then treats the raise like any commit that was slow to arrive, and refuses it if the
 master was replaced (R1), if the record or a member has changed (R2), or if writes may be lost
 (R16). The master still hears the acknowledgements, and in those cases decides again. That also
-covers a member with an older release, whose acknowledgement the store does not count.
+covers a member with another peerupgrade, whose acknowledgement the store does not count.
 
 A store with replicas keeps no such commit, because the replicas must confirm the floor first (R27).
 """
@@ -33,9 +33,6 @@ def raise_ahead(
     # wait. Nor can it pass the new record on to other partitions, which only the master does.
     # mutant: R73 hooks, R73 freeze, R73 partitions
     if floor.announced_steps or floor.freezes or not floor.data_layout.is_own_store:
-        return None
-    # A raise that aborts a conversion back has its own text for the history: the lost fields.
-    if floor.converting_back_from is not None:
         return None
     # With a floor revision of 0, all members seem to have acknowledged the floor already. The store
     # later fills in the real revision and time.

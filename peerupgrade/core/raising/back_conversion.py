@@ -39,8 +39,10 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.stored import Stored
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import A_WORKING_RELEASE, fix, install, start
+from peerupgrade.core.model.ways import A_WORKING_RELEASE, install, start
 from peerupgrade.core.raising.obstacles import Obstacle, fix_instead
+from peerupgrade.core.raising.outdated_peers import outdated_peers
+from peerupgrade.core.reasons.member_reasons import upgrade_peerupgrade
 
 
 def newer_documents(snapshot: Snapshot, target: Version) -> list[Stored]:
@@ -85,12 +87,10 @@ def documents_to_convert(snapshot: FormedSnapshot, target: Version) -> list[Stor
 
 def conversion_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[Obstacle]:
     """Yield everything that keeps the members from converting the documents back to `target`."""
-    older = [member.id for member in snapshot.members.values() if member.reversible is None]
-    # A member with an older peerupgrade does not announce `reversible`, and cannot take part.
-    if older:  # mutant: R89 older
-        evidence = f"peerupgrade on {names_in_prose(older)} is too old to convert records back"
-        remedy = fix("update peerupgrade on {nodes}, or remove {them} from the cluster", *older)
-        yield Obstacle(Rule.OLDER_RELEASE, evidence, (remedy,))
+    # Such a member may be unable to convert, or to end the conversion as master (R89).
+    if names := [member.id for member in outdated_peers(snapshot)]:  # mutant: R89 outdated
+        evidence = f"peerupgrade on {names_in_prose(names)} is too old to convert records back"
+        yield Obstacle(Rule.OLDER_RELEASE, evidence, (upgrade_peerupgrade(*names),))
         return
     for stored in documents_to_convert(snapshot, target):
         if obstacle := _obstacle_for(snapshot, stored, target):

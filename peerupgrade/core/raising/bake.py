@@ -14,15 +14,10 @@ Members that join or leave with the same or a newer release do not affect the ba
 service that is scaled or deployed every few minutes would never finish an upgrade.
 
 A rollout stays open during the bake time, so that it can still roll back. Its `--bake` time is
-stored in the rollout, because masters with any release of peerupgrade look for it there; see
-`rollout.timing`.
+stored in the rollout; see `rollout.timing`.
 
 A silent node with an older release keeps the bake time from beginning until it is excluded. So the
 acting version rises no sooner than one bake time after that exclusion.
-
-Masters with an older release of peerupgrade (protocol level 3) know no bake time. Until the cluster
-uses level 4, a member with a bake time therefore reports its program as not ready, which those
-masters respect (R33).
 """
 
 from __future__ import annotations
@@ -32,7 +27,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from peerupgrade.core.model import groups, levels
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import (
     Member,
@@ -68,7 +63,7 @@ def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> tuple[Bake
     record, target = snapshot.record, baked_version(snapshot)
     bake, duration_ms = record.bake, bake_ms(snapshot)
     if bake is not None and bake.version <= record.acting:
-        return None, ""  # a master that knows no bake time has raised the version
+        return None, ""  # the version has risen without this bake time, as after a restore
     if target is None and record.is_raising and bake is not None and duration_ms:
         # An older release has joined during the raise. A bake time that is not over makes the
         # master withdraw the raise, even if that release leaves again before the floor has fallen.
@@ -127,10 +122,8 @@ def _can_rise_in_steps(snapshot: FormedSnapshot) -> bool:
     """True if the acting version may rise to a version that is older than all installed ones.
 
     The hook commands of an agent belong to its installed version, so such a raise would skip them.
-    And below level 4, the end of one bake time lets an older master raise to any version.
     """
-    has_commands = groups.names_where(snapshot, _has_commands)
-    return snapshot.record.level >= levels.BAKE_TIME and not has_commands
+    return not groups.names_where(snapshot, _has_commands)
 
 
 def _has_commands(member: Member) -> bool:

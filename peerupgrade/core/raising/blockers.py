@@ -42,6 +42,7 @@ from peerupgrade.core.model.snapshot import (
     once_for_each,
 )
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.anonymous_wait import witnesses_heard_at_ms
 from peerupgrade.core.raising.bake import bake_blockers, proven_version
 from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.format_blockers import (
@@ -51,21 +52,20 @@ from peerupgrade.core.raising.format_blockers import (
     lockout_blockers,
     needs_all_counters,
 )
-from peerupgrade.core.raising.migration_blockers import note_blockers, open_blockers
+from peerupgrade.core.raising.migration_blockers import note_blockers, open_blockers, unready_hooks
+from peerupgrade.core.raising.outdated_peers import outdated_peers
 from peerupgrade.core.raising.probation import withdrawal_blockers
 from peerupgrade.core.raising.startups import startups_before_raise
 from peerupgrade.core.raising.undisturbed import blamed_members
-from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import data_reasons as data
 from peerupgrade.core.reasons import member_reasons as members
 from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.reasons.migration_reasons import awaits_vanished
 from peerupgrade.core.reasons.rollout_reasons import not_judged, raise_held, still_disturbed
 
 _FAILS_WITHIN_MS = 10_000  # a migration that is simply broken has failed by then
 JOINS_MS = 3000  # a node whose release is in use has joined an unverified store by then (R74)
-# Below this protocol level, nodes would not tell their programs that a failed switch was aborted.
-_UNDO_DOWNGRADE_LEVEL = 4
 
 
 def lowest_installed(snapshot: Snapshot) -> Version | None:
@@ -163,11 +163,7 @@ def _refuses_downgrade(snapshot: Snapshot, record: ClusterRecord, member: Member
     member must support both versions until all have confirmed (R13).
     """
     came_from = record.downgraded_from
-    if (
-        came_from is None
-        or record.level < _UNDO_DOWNGRADE_LEVEL
-        or not must_confirm(record, member)
-    ):
+    if came_from is None or not must_confirm(record, member):
         return False
     return _has_failed_to_switch(member) and raise_target(snapshot, record) == came_from
 
@@ -233,7 +229,7 @@ def is_migration_in_doubt(snapshot: Snapshot, now_ms: int) -> bool:
     has_failed = any(hook.has_failed or hook.failure for hook in begun if not hook.finished)
     if has_failed or any(view.parked for view in snapshot.collections.values()):
         return True
-    if record.is_job_paused or not due_hooks(snapshot):
+    if record.is_job_paused or record.job_awaits or not due_hooks(snapshot):
         return False
     return now_ms < min((hook.started_at_ms for hook in begun), default=now_ms) + _FAILS_WITHIN_MS
 
@@ -302,6 +298,8 @@ def _raise_blockers(
     if not _aborts_back_conversion(snapshot, record):  # mutant: R89 abort
         yield from _data_blockers(snapshot, record, now_ms)
     yield from raise_holds(record, now_ms)
+    # Such a member may ignore what makes a raise safe (R36).
+    yield from _peer_blockers(snapshot)  # mutant: R36 raise
     # The return from a downgrade needs no bake time, because the cluster has run that version.
     if record.downgraded_from is None:
         # Any other raise waits, so that the platform can still bring the old release back (R50).
@@ -318,6 +316,7 @@ def _raise_blockers(
     else:
         # After the raise, there may be documents that no member can convert (R88).
         yield from _format_blockers(snapshot, target)  # mutant: R88
+        yield from unready_hooks(snapshot, target)
     for member in candidates:
         yield from _member_blockers(member, record, target)
     # A raise would commit the cluster to a release that crashes, or has never started (R33).
@@ -325,6 +324,11 @@ def _raise_blockers(
     # A startup that needed only the hooks can still fail, and the old release must be able to
     # return then (R68).
     yield from _unfinished_startups(snapshot)  # mutant: R68 hooks
+
+
+def _peer_blockers(snapshot: Snapshot) -> list[Blocker]:
+    master = snapshot.record.master if snapshot.record is not None else ""
+    return [members.outdated_peerupgrade(member, master) for member in outdated_peers(snapshot)]
 
 
 def _aborts_back_conversion(snapshot: Snapshot, record: ClusterRecord) -> bool:
@@ -563,6 +567,8 @@ def hook_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     if record is None or record.job is None or record.open_notes:
         return []
     wanted = due_hooks(snapshot)
+    if wanted and record.job_awaits and not record.is_job_paused:
+        return [awaits_vanished(note, now_ms) for note in record.job_awaits]
     capable = members_with_hooks(snapshot)
     blockers = [
         data.hook_pending(hook, record, capable) for hook in begun if not hook.state.finished
@@ -698,11 +704,9 @@ def _back_conversion_blockers(snapshot: FormedSnapshot, now_ms: int) -> list[Blo
     The hold and the members with the older release are not reported, because they are intended.
     """
     record, found = snapshot.record, _data_blockers(snapshot, snapshot.record, now_ms)
-    master = snapshot.members.get(record.master)
-    if master is not None and master.reversible is None:
-        found = [data.master_too_old(record), *found]
     found = [data.converting_back(blocker, record, snapshot.now_ms) for blocker in found]
-    return found + hook_blockers(snapshot, now_ms) + settle_blockers(snapshot)
+    others = hook_blockers(snapshot, now_ms) + settle_blockers(snapshot)
+    return _peer_blockers(snapshot) + found + others
 
 
 def all_blockers(
@@ -733,7 +737,7 @@ def all_blockers(
         hooks += repartition_blockers(snapshot) or partition_blockers(snapshot)
     if not unfinished and not holds_of(record):
         # A member that joined after the raise had settled may not have confirmed yet.
-        others = settle_blockers(snapshot) + program_blockers(snapshot)
+        others = settle_blockers(snapshot) + program_blockers(snapshot) + _peer_blockers(snapshot)
         return hooks + _data_blockers(snapshot, record, now_ms) + others
     raising = raise_blockers(snapshot, now_ms, excused)
     hooks = [blocker for blocker in hooks if blocker not in raising]

@@ -139,17 +139,31 @@ def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) ->
         return True
     if changed.lease_ms and (known is None or _lease_of(known) != _lease_of(changed)):
         return True  # the end of its lease may be the next deadline
-    has_higher_level = known is not None and known.highest_level < changed.highest_level
-    return record.upgrade is None and (has_higher_level or changed.installed > record.acting)
+    # Another release of peerupgrade may allow the next protocol level.
+    is_replaced = known is not None and _peerupgrade_of(known) != _peerupgrade_of(changed)
+    return record.upgrade is None and (is_replaced or changed.installed > record.acting)
 
 
 def _changes_migrations(record: FormedRecord, known: Member | None, changed: Member) -> bool:
-    """True if a member's change affects the notes about migrations in the cluster record."""
-    if known is not None and (known.steps, known.installed) == (changed.steps, changed.installed):
+    """True if a member's change affects the notes about hooks in the cluster record."""
+    if known is not None and _hooks_of(known) == _hooks_of(changed):
         return False
     is_noted = any(note.member == changed.id for note in record.migration_notes)
-    versions = hook_versions(changed, HookPhase.MIGRATION)
-    return is_noted or any(version > record.acting for version in versions)
+    # A member can take the place of the one with a `before` hook, even if it has no hook itself.
+    if is_noted or record.before_notes:
+        return True
+    versions = hook_versions(changed, HookPhase.MIGRATION).union(
+        changed.steps.get(HookPhase.BEFORE, ())
+    )
+    return any(version > record.acting for version in versions)
+
+
+def _hooks_of(member: Member) -> tuple[object, ...]:
+    return member.steps, member.installed, member.process.program, member.process.hook_sources
+
+
+def _peerupgrade_of(member: Member) -> tuple[str, int]:
+    return member.release, member.highest_level
 
 
 def _lease_of(member: Member) -> tuple[int, int]:

@@ -24,7 +24,7 @@ still forbid it. The same rules apply if the version rose for a startup that has
 whatever else runs (R68).
 
 An operator can have newer documents converted back instead; see `back_conversion`. A wait for older
-jobs is no obstacle, even if it has not ended; see `core/data/drains.py`.
+jobs is no obstacle, even if it has not ended; see `core/data/backlog_waits.py`.
 
 Operators, plans and the master all use the same list of `obstacles`.
 """
@@ -37,11 +37,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.base.wording.sentences import counted
-from peerupgrade.core.data.drains import (
+from peerupgrade.core.data.backlog_waits import (
     changing_versions,
-    known_drains,
     waits_only_for_jobs,
-    without_drains,
+    without_backlog_waits,
 )
 from peerupgrade.core.data.migrations import owed_notes
 from peerupgrade.core.data.progress import due_hooks, format_version, has_command
@@ -83,7 +82,7 @@ from peerupgrade.core.reasons.rollout_reasons import must_wait, wait_for_convers
 from peerupgrade.core.refusals import unverified_error
 
 AGAIN_AFTERWARDS = wait("repeat this command once that has ended")
-_CONVERT_BACK = fix("add --convert-back, which loses what the older format cannot hold")
+_CONVERT_BACK = fix("add --convert-back")
 # Waiting does not remove these obstacles.
 _PERMANENT_RULES = (Rule.HOOK_HAS_RUN, Rule.NEWER_DOCUMENTS)
 
@@ -135,7 +134,6 @@ def obstacles(
         *_member_obstacles(snapshot, target, has_no_operating_member=has_no_operating_member),
         *(conversion_obstacles if converts_back else _document_obstacles)(snapshot, target),
         *_hook_obstacles(snapshot, target, has_failed=has_failed),
-        *_drain_obstacles(snapshot, target, has_failed=has_failed),
         *_forgotten_migration_obstacles(snapshot),
     ]
 
@@ -270,7 +268,9 @@ def _hook_obstacles(
     it, because reaching its version has made it due. With `has_failed`, the newer release has
     failed, and its `before` hooks are ignored (R61).
     """
-    hooks = {(one.phase, one.version) for one in without_drains(snapshot) if one.forbids_downgrade}
+    hooks = {
+        (one.phase, one.version) for one in without_backlog_waits(snapshot) if one.forbids_downgrade
+    }
     record = snapshot.record
     hooks |= {(HookPhase.MIGRATION, note.migration.version) for note in record.open_notes}
     # The store has every migration that has begun since the raise, unless it has lost writes.
@@ -291,23 +291,6 @@ def _hook_obstacles(
             elif phase == HookPhase.MIGRATION:
                 evidence += " (one that was skipped counts as run)"
             yield Obstacle(Rule.HOOK_HAS_RUN, evidence, (fix_instead(version),))
-
-
-def _drain_obstacles(
-    snapshot: FormedSnapshot, target: Version, *, has_failed: bool
-) -> Iterator[Obstacle]:
-    """Yield an obstacle if the master would refuse, because it takes a drain for a migration."""
-    record = snapshot.record
-    master = snapshot.members.get(record.master)
-    if master is None or master.backlogs is not None or master.has_lease_ended(snapshot.now_ms):
-        return
-    drains = (one for one in known_drains(snapshot) if one.key in snapshot.steps or not has_failed)
-    if any(target < hook.version <= record.acting for hook in drains):
-        yield Obstacle(
-            Rule.OLDER_RELEASE,
-            f"peerupgrade on {master.id}, the master, is too old to go back past a wait for jobs",
-            (fix("upgrade peerupgrade on {nodes}, or stop {them}", master.id),),
-        )
 
 
 def _forgotten_migration_obstacles(snapshot: FormedSnapshot) -> Iterator[Obstacle]:

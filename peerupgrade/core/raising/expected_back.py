@@ -52,7 +52,7 @@ def expected_nodes(
     if not snapshot.stopped or not snapshot.members or not is_formed(snapshot):
         return []
     record = snapshot.record
-    # A node with an older peerupgrade joins without removing the note about its name.
+    # A stored note says nothing once its name is a member's again.
     absent = [node for node in snapshot.stopped if node.id not in snapshot.members]
     is_in_place = is_in_place or bool(
         record.awaited

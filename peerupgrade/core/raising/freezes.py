@@ -8,13 +8,11 @@ from msgspec import Struct
 
 from peerupgrade.core.calendar.dates import parse_period
 from peerupgrade.core.messages.requests import SetFreezes
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.ways import Refusal, fix, look, start
-from peerupgrade.core.raising.level import require_level
 
 
 class AddFreeze(Struct, frozen=True):
@@ -67,7 +65,6 @@ def change_freezes(snapshot: Snapshot, command: ChangeFreezes) -> SetFreezes:
             )
         freezes, kind = others, HistoryKind.UNFROZEN
     else:
-        require_level(snapshot, levels.SCHEDULES, "a freeze")
         if ends_ms <= snapshot.now_ms:
             raise Refusal(
                 f"the period {period!r} is over", Rule.PERIOD_OVER, fix("check its dates")

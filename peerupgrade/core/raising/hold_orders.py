@@ -50,7 +50,7 @@ def change_holds(snapshot: Snapshot, order: SetHold | ReleaseHold) -> SetHolds |
             if order.owner or not (holds or record.hold_lapsed):
                 raise _no_hold(order.owner, holds)
             kept = []
-    # An older master ends only the summary, which an expired hold must not keep open.
+    # Expired holds end with this order, so that the store no longer enforces them.
     lasting = (one for one in kept if not one.has_expired(now_ms))
     changed = with_holds(record, lasting, now_ms)
     return SetHolds.of(changed, kind, order.by, order.reason)

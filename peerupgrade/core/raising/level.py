@@ -1,37 +1,11 @@
-"""When the cluster moves to the next protocol level, and which features need a level."""
+"""When the cluster moves to the next protocol level."""
 
 from __future__ import annotations
 
-from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.ways import Act, Refusal, fix, run, wait
+from peerupgrade.core.raising.outdated_peers import outdated_peers
 from peerupgrade.core.raising.undisturbed import bake_ms
-
-
-def require_level(snapshot: Snapshot, level: int, what: str) -> None:
-    """Raise `RefusedError` if the feature `what` needs a higher protocol level than is in use.
-
-    A master with an older release of peerupgrade would ignore the feature (R36).
-    """
-    record = snapshot.record
-    if record is None or record.level >= level:  # mutant: R36 gate
-        return
-    members = snapshot.members.values()
-    older = join_names([member.id for member in members if member.highest_level < level])
-    if older:
-        why = f"{older} would ignore {what}: the release of peerupgrade there is too old"
-        ways = [fix("replace it; see peerupgrade guide deploy")]
-    else:
-        why = f"the cluster still uses protocol level {record.level}, which does not know {what}"
-        ways = [wait("wait for the end of the upgrade in progress; the level then rises by itself")]
-        if record.level_bake is not None and not record.level_bake.is_over:
-            ways = [
-                wait("the level rises after the bake time"),
-                run(Act.END_BAKE).to("end that now"),
-            ]
-    raise Refusal(why, Rule.OLDER_RELEASE, *ways)
 
 
 def next_level(snapshot: Snapshot) -> int | None:
@@ -42,7 +16,7 @@ def next_level(snapshot: Snapshot) -> int | None:
     the previous level on disk, so the levels in use never differ by more than one.
     """
     record = snapshot.record
-    if record is None or not _is_idle(record):
+    if record is None or not _is_idle(record) or outdated_peers(snapshot):
         return None
     # A laggard still uses the previous level, and would be two levels behind after this step.
     if not speaks_higher_level(snapshot, record) or level_laggards(snapshot):  # mutant: R36c

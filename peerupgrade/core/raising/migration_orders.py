@@ -5,10 +5,12 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.core.data.before_hooks import absent_hooks, unrecorded_hooks
 from peerupgrade.core.data.migrations import has_finished, owed_notes, unrecorded_migrations
 from peerupgrade.core.messages.requests import DecideMigration, SkipMigration
 from peerupgrade.core.model.history import HistoryKind
-from peerupgrade.core.model.migration_notes import Migration, MigrationNote, NoteState
+from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.migration_notes import BeforeHook, Migration, MigrationNote, NoteState
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.ways import Refusal, look
@@ -29,6 +31,8 @@ def order_migration(snapshot: Snapshot, order: MigrationOrder) -> DecideMigratio
     migration = order.migration
     if not snapshot.verified:
         raise unverified_error()
+    if is_formed(snapshot) and order.is_done and (skip := _skip_of_before_hook(snapshot, order)):
+        return skip
     if is_formed(snapshot) and (note := _undecided_note(snapshot, order)):
         # A migration may build on an older one that is lost, too, so that one is decided first.
         if not order.is_done:  # mutant: R85 order
@@ -39,6 +43,25 @@ def order_migration(snapshot: Snapshot, order: MigrationOrder) -> DecideMigratio
     why = "has finished" if has_finished(snapshot, migration) else "does not wait for an order"
     listed = look("peerupgrade why shows the version and the name of each migration that waits")
     raise Refusal(f"the {migration} {why}", Rule.NO_MIGRATION, listed)
+
+
+def _skip_of_before_hook(snapshot: FormedSnapshot, order: MigrationOrder) -> DecideMigration | None:
+    """Return the request that skips a `before` hook, if that is awaited or was missed."""
+    record, version, name = snapshot.record, order.migration.version, order.migration.name
+    absent = (BeforeHook(note.version, note.name) for note in absent_hooks(snapshot))
+    if BeforeHook(version, name) not in (*absent, *unrecorded_hooks(snapshot)):
+        return None
+    return DecideMigration(
+        revision=record.revision,
+        notes=record.migration_notes,
+        version=version,
+        name=name,
+        is_done=True,
+        kind=f"{HistoryKind.MIGRATION_SKIPPED} {version} {name}",
+        by=order.by,
+        reason=order.reason,
+        phase=HookPhase.BEFORE,
+    )
 
 
 def _check_sequence(snapshot: FormedSnapshot, migration: Migration) -> None:

@@ -12,13 +12,13 @@ from typing import TypeAlias, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from peerupgrade.core.model.holders import holds_of, with_moved_holds
+from peerupgrade.core.model.holders import holds_of, with_changed_holds
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.store_clock import STEP_MS, ForwardStep
-from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
+from peerupgrade.core.raising.anonymous_wait import witnesses_heard_at_ms
 
 _Move: TypeAlias = Callable[[int], int]
 _Part = TypeVar("_Part", bound="Struct | None")
@@ -78,6 +78,7 @@ def after_step_back(record: ClusterRecord, now_ms: int) -> ClusterRecord | None:
         upgrade=_moved(record.upgrade, move, "started_at_ms"),
         schema_bakes=tuple(_moved(bake, move, "ended_at_ms") for bake in record.schema_bakes),
         migration_notes=tuple(_moved(note, move, "at_ms") for note in record.migration_notes),
+        before_notes=tuple(_moved(note, move, "at_ms") for note in record.before_notes),
     )
     return _with_moved_waits(record, move)
 
@@ -87,6 +88,7 @@ def _beginnings_ms(record: ClusterRecord) -> Iterator[int]:
     yield from (wait.began_at_ms for wait in (record.level_bake, record.probation) if wait)
     yield from (began_ms for _, began_ms in (record.bake.starts if record.bake else ()))
     yield from (bake.renewed_at_ms for bake in record.schema_bakes)
+    yield from (note.at_ms for note in record.vanished)
     yield from (hold.at_ms for hold in (*holds_of(record), record.pause) if hold)
     if (rollout := record.rollout) is not None:
         yield from (rollout.started_at_ms, rollout.turn_ended_at_ms)
@@ -96,12 +98,13 @@ def _beginnings_ms(record: ClusterRecord) -> Iterator[int]:
 def _with_moved_waits(record: ClusterRecord, move: _Move) -> ClusterRecord:
     times = ("began_at_ms", "renewed_at_ms")
     return replace(
-        with_moved_holds(record, lambda hold: _moved_hold(hold, move)),
+        with_changed_holds(record, lambda hold: _moved_hold(hold, move)),
         rollout=record.rollout and _moved_rollout(record.rollout, move),
         probation=_moved(record.probation, move, "began_at_ms"),
         bake=record.bake and _moved_bake(record.bake, move),
         level_bake=_moved(record.level_bake, move, "began_at_ms"),
         schema_bakes=tuple(_moved(bake, move, *times) for bake in record.schema_bakes),
+        vanished=tuple(_moved(note, move, "at_ms") for note in record.vanished),
     )
 
 

@@ -24,15 +24,15 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.base.wording.quoting import shell_arguments
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.messages.requests import SetRepartition
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.ways import ASK_WHY, Refusal, fix, wait
-from peerupgrade.core.raising.level import require_level
+from peerupgrade.core.model.ways import ASK_WHY, Act, Refusal, fix, run, wait
 from peerupgrade.errors import ConfigError
 
 
@@ -51,14 +51,14 @@ def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepar
 
     Raises:
         ConfigError: The number is not between 1 and `PARTITIONS_MAX`.
-        RefusedError: The cluster has this number, or another change is in progress.
+        RefusedError: The cluster has this number or skipped documents, or another change is in
+            progress.
     """
     record, to = snapshot.record, command.partitions
     if not 1 <= to <= PARTITIONS_MAX:
         raise ConfigError(f"{to} partitions are not possible", hint=f"use 1 to {PARTITIONS_MAX}")
     if record is None or record.acting is None:
         raise Refusal(rule_text(Rule.FORMING), Rule.FORMING, ASK_WHY)
-    require_level(snapshot, levels.PARTITIONS, "partitions")
     if record.repartition is not None:
         raise Refusal(
             f"records are already being moved to {record.repartition.to} partitions",
@@ -77,6 +77,16 @@ def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepar
             Rule.SAME_PARTITIONS,
             fix("give another number"),
         )
+    # Only documents in use are moved, and nobody would find the skipped ones afterwards.
+    for name, view in sorted(snapshot.whole_collections.items()):
+        if view.skipped:
+            skipped = f"--skipped {shell_arguments(name)}"
+            raise Refusal(
+                f"{name} has {counted(view.skipped, 'skipped record')}, which cannot be moved",
+                Rule.SKIPPED_RECORDS,
+                run(Act.RETRY_DATA, skipped).to("bring them back"),
+                run(Act.DELETE_DATA, skipped).to("delete them"),
+            )
     change = Repartition(
         before=record.partitions,
         to=to,

@@ -7,8 +7,8 @@ restarts of workers, and changes of master.
 
 Unlike the bake time of a raise, this one must not keep running while nobody watches the release. In
 the deploy that adds peerupgrade, the previous release has no node, so a rollback leaves no trace
-except that the cluster is empty. A master with an older release of peerupgrade does not watch
-either. So the master renews the entry a few times in each bake time, and an entry that was not
+except that the cluster is empty.
+So the master renews the entry a few times in each bake time, and an entry that was not
 renewed is void.
 """
 
@@ -33,7 +33,7 @@ _RENEWALS = 3  # how often an entry is renewed within the time for which it is v
 def announcement(database: str, fingerprint: str) -> str:
     """Return the key of `Member.steps` by which a member says which contractions it has.
 
-    All releases store the keys of that field as they are, and ignore those that they do not know.
+    The store keeps the keys of that field as they are, and readers ignore unknown ones.
     """
     return f"{_PREFIX}{database} {fingerprint}"
 
@@ -60,7 +60,7 @@ def valid_bakes(snapshot: FormedSnapshot, now_ms: int) -> Mapping[str, SchemaBak
     # If nobody has renewed an entry, the cluster may have been empty because of a rollback.
     watched = [bake for bake in bakes if bake.renewed_at_ms > oldest_ms]  # mutant: R67 unwatched
     # An entry is also void if the store was verified after its renewal, because the store may have
-    # lost a member. The master deletes such entries, but one with an older peerupgrade does not.
+    # lost a member.
     verified_ms = snapshot.record.verification
     watched = [bake for bake in watched if not bake.renewed_at_ms < verified_ms <= now_ms]
     # A member with other contractions may be the previous release, which has returned.

@@ -4,7 +4,7 @@ Theory of operation: a startup holds the acting version back, so a startup that 
 upgrade would deadlock. Its node therefore reports how far the cluster may go (`StartupNeed`). Such
 a report is no proof that the release works. So the raise that is made for a startup also pauses all
 migrations, conversions and contractions, just as an operator can. The pause outlives the process,
-nodes of all releases respect it, and a downgrade stays possible for as long as it lasts.
+every node respects it, and a downgrade stays possible for as long as it lasts.
 """
 
 from __future__ import annotations

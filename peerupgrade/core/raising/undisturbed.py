@@ -30,7 +30,6 @@ from msgspec import Struct
 
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Crash, Member, MembershipState, crash_of
-from peerupgrade.core.model.notes import HealthWait
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.service import fails_requests, holds_acting_version, is_unhealthy
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout, once_for_each
@@ -198,6 +197,4 @@ def _fails_required_health(member: Member) -> bool:
 
 
 def _is_not_ready(member: Member) -> bool:
-    only_awaits_bake = member.health is not None and member.health.waits_for is HealthWait.BAKE
-    is_away = member.membership is MembershipState.AWAY
-    return is_away or (holds_acting_version(member) and not only_awaits_bake)
+    return member.membership is MembershipState.AWAY or holds_acting_version(member)

@@ -48,7 +48,7 @@ def is_blocker_of(held: Hold, blocker: Blocker) -> bool:
 
 
 def _hold_evidence(held: Hold) -> str:
-    return f"{held.by} holds the acting version: {held.shown_reason}"
+    return f"{held.by} holds the acting version: {held.reason}"
 
 
 def release_remedy(record: ClusterRecord, holds: Iterable[Hold], now_ms: int) -> Way:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
-from peerupgrade.base.wording.quoting import shell_arguments
+from peerupgrade.base.wording.quoting import shell_arguments, shell_word
 from peerupgrade.base.wording.sentences import counted
+from peerupgrade.core.data.field_names import as_lossy, shortened
 from peerupgrade.core.data.progress import CollectionProgress, HookProgress
 from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.hooks import HookPhase, HookState
@@ -74,13 +75,6 @@ def converting_back(blocker: Blocker, record: ClusterRecord, now_ms: int) -> Blo
     ways = (abort.to(f"return to {record.downgraded_from}"),) if abort else ()
     noted = blocker.noting(f"{record.acting} may serve once all records are converted back")
     return replace(noted, ways=(*blocker.ways, *ways))
-
-
-def master_too_old(record: ClusterRecord) -> Blocker:
-    """Return the blocker for a master that has joined late, and cannot end a conversion back."""
-    evidence = f"peerupgrade on {record.master}, the master, is too old to convert records back"
-    way = fix("stop {nodes}, and start {them} again when the conversion has ended", record.master)
-    return Blocker(no_codec.code, record.master, record.raised_at_ms, evidence, (way,))
 
 
 @reason("Start its server.", code="partition")
@@ -230,23 +224,33 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
             record.at_ms,
             f"record {key!r} of {name} cannot be converted from format {record.format}:"
             f" {record.error}",
-            _parked_remedies(name, key),
+            _parked_remedies(name, key, record.lost),
         )
         for key, record in records[:_PARKED_SHOWN_MAX]
     ]
     if rest := records[_PARKED_SHOWN_MAX:]:
         evidence = f"{len(rest)} more records of {name} cannot be converted"
         way = fix("fix the codec").before(run(Act.RETRY_DATA, shell_arguments(name)))
-        blockers.append(Blocker(parked.code, name, records[0][1].at_ms, evidence, (way,)))
+        lost = {field for _, record in rest for field in record.lost}
+        ways = (way, *_accept_loss(name, shortened(lost)))
+        blockers.append(Blocker(parked.code, name, records[0][1].at_ms, evidence, ways))
     return blockers
 
 
-def _parked_remedies(collection: str, key: str) -> Ways:
+def _accept_loss(collection: str, lost: Sequence[str]) -> Ways:
+    options = " ".join(shell_word(f"--lossy={name}") for name in as_lossy(lost))
+    retry = run(Act.RETRY_DATA, f"{options} {shell_arguments(collection)}")
+    return (retry.to("accept that loss in all records"),) if lost else ()
+
+
+def _parked_remedies(collection: str, key: str, lost: Sequence[str]) -> Ways:
     if not key or "\0" in key:  # no argument can name such a record
         retry = run(Act.RETRY_DATA, shell_arguments(collection))
-        return fix("write or delete the record in your program"), retry.to("convert all again")
+        rewrite = fix("write or delete the record in your program")
+        return rewrite, retry.to("convert all again"), *_accept_loss(collection, lost)
     return (
         fix("fix the cause").before(run(Act.RETRY_DATA, shell_arguments(collection, key))),
+        *_accept_loss(collection, lost),
         fix("write the record again, or give it up with skip or delete in place of retry"),
         run(Act.INSPECT_DATA, shell_arguments(collection, key)).to("see its value"),
     )

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from peerupgrade.core.model.levels import OLDEST_PEER
 from peerupgrade.core.model.member import HealthState, Member, StoppedNode, health_text
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, Repartition
@@ -82,6 +83,28 @@ def below_acting(record: ClusterRecord, member: Member) -> Blocker:
         # Unlike other suspensions, this one ends only with another release or acting version.
         is_overdue=not member.ephemeral and record.downgrade is None,
     )
+
+
+@reason(f"Upgrade peerupgrade on it to {OLDEST_PEER} first.", Trait.MEMBER)
+def outdated_peerupgrade(member: Member, master: str) -> Blocker:
+    """The member's release of peerupgrade is too old to run beside this one (R36)."""
+    release = f"peerupgrade {member.release}" if member.release else "an unknown peerupgrade"
+    why = f"{release}, and nothing is upgraded beside a release before {OLDEST_PEER}"
+    if member.id == master:
+        why += "; it is the master, so nodes with a newer peerupgrade wait, and look unreachable"
+    return Blocker(
+        outdated_peerupgrade.code,
+        member.id,
+        member.joined_at_ms,
+        f"{member.id} runs {why}",
+        (upgrade_peerupgrade(member.id),),
+        plural=f"{{nodes}} run {why}",
+    )
+
+
+def upgrade_peerupgrade(*names: str) -> Way:
+    """Return the remedy for members whose peerupgrade is too old to run beside this release."""
+    return fix(f"upgrade peerupgrade on {{nodes}} to {OLDEST_PEER} first", *names)
 
 
 @reason("Install the version that comes in between.", Trait.MEMBER)

@@ -1,13 +1,15 @@
-"""What operators are told about migrations that are lost, missed, or without their program."""
+"""What operators are told about migrations that are lost, missed, or wait for a node."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 
 from peerupgrade.base.wording.quoting import shell_arguments
-from peerupgrade.core.model.migration_notes import Migration, MigrationNote
+from peerupgrade.core.model.hooks import HookPhase, HookState
+from peerupgrade.core.model.member import Member, VanishedMember
+from peerupgrade.core.model.migration_notes import BeforeHook, BeforeNote, Migration, MigrationNote
 from peerupgrade.core.model.names import names_in_prose
-from peerupgrade.core.model.ways import Act, If, Way, Ways, in_words, run, start, wait
+from peerupgrade.core.model.ways import Act, If, Way, Ways, fix, in_words, run, start, wait
 from peerupgrade.core.reasons import data_reasons
 from peerupgrade.core.reasons.codes import Blocker, reason
 
@@ -29,12 +31,7 @@ def not_begun(note: MigrationNote, able: Collection[str]) -> Blocker:
     evidence = f"the {migration} has not begun"
     ways: Ways
     if able:
-        ways = (
-            wait(
-                f"wait: it runs on {names_in_prose(able)}, unless the master has"
-                " peerupgrade 0.4.0 or older"
-            ),
-        )
+        ways = (wait(f"wait: it runs on {names_in_prose(able)}"),)
     else:
         evidence += ", and no running member has it"
         evidence += f"; {note.member} had registered it" if note.member else ""
@@ -45,10 +42,55 @@ def not_begun(note: MigrationNote, able: Collection[str]) -> Blocker:
     return Blocker(code, _subject(migration), note.at_ms, evidence, ways, bool(able))
 
 
+def absent_hook(note: BeforeNote) -> Blocker:
+    """Return the blocker for a `before` hook that no member has now."""
+    evidence = (
+        f"the hook {note.name!r} must run before {note.version}, but no running member has it;"
+        f" {note.member}{f' ({note.program})' if note.program else ''} had registered it"
+    )
+    skip = run(Act.SKIP_MIGRATION, shell_arguments(str(note.version), note.name))
+    ways = (
+        start(words=f"start a program that registers the hooks of {note.version}"),
+        skip.only(If.DISPENSABLE),
+    )
+    subject = f"{note.version} {note.name}"
+    return Blocker(data_reasons.before_step.code, subject, note.at_ms, evidence, ways)
+
+
+def renamed_hook(hook: HookState, member: Member, other_name: str, other: str) -> Blocker:
+    """Return the blocker for a hook that the member `other` may have under another name."""
+    kind = data_reasons.before_step if hook.phase == HookPhase.BEFORE else data_reasons.migration
+    evidence = (
+        f"the hook {hook.name!r} for {hook.version} on {member.id} may be the same as"
+        f" {other_name!r} on {other}, which has another build of its module"
+    )
+    ways = (
+        wait("finish the deploy, so that one build is left"),
+        fix(f"if these are two programs, register one hook with name={hook.name!r}"),
+    )
+    return Blocker(kind.code, f"{hook.version} {hook.name}", member.joined_at_ms, evidence, ways)
+
+
+def awaits_vanished(note: VanishedMember, now_ms: int) -> Blocker:
+    """Return the blocker for migrations that wait for a member which may still serve (R98)."""
+    left_s = max(0, -(-(note.awaited_until_ms - now_ms) // 1000))
+    gates = names_in_prose([str(version) for version in note.closed])
+    evidence = (
+        f"{note.id} has vanished before the gate of {gates} opened there, and may still write the"
+        f" old form; the migration waits for it for another {left_s} s"
+    )
+    exclude = run(Act.EXCLUDE, "--confirm-stopped", "--reason", "gone", node=note.id)
+    ways = (wait(), exclude.only(If.STOPPED))
+    return Blocker(data_reasons.migration.code, note.id, note.at_ms, evidence, ways, True)
+
+
 def missed_warning(migration: Migration) -> tuple[str, str, str]:
     """Return the subject, the evidence and the remedy for a missed migration. It blocks nothing."""
     evidence = f"the {migration} has not run, because its upgrade was completed without it"
-    return _subject(migration), evidence, in_words(_choices(migration))
+    ways = _choices(migration)
+    if isinstance(migration, BeforeHook):  # it cannot run after its raise
+        ways = (fix("do its work by hand").before(_command(Act.SKIP_MIGRATION, migration)),)
+    return _subject(migration), evidence, in_words(ways)
 
 
 def _subject(migration: Migration) -> str:

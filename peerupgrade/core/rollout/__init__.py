@@ -7,7 +7,4 @@ The upgrade of one node is its turn. The master orders a turn by writing a `Turn
 record, so a `Turn` is also called an order. The node reports back with a `TurnProgress`. A turn is
 abandoned if the node should return to service without finishing it. A release is rejected if its
 rollout was aborted or rolled back, or if a downgrade has removed it.
-
-A comment about an "older master", or about a release such as 0.1, means a release of peerupgrade
-itself. Everywhere else, a release is one of the program that is being upgraded.
 """

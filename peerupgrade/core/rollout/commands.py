@@ -21,7 +21,6 @@ from peerupgrade.core.messages.requests import (
     SetRepartition,
     SetRollout,
 )
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.good_release import good_release, is_too_late
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holders import holds_of
@@ -63,7 +62,6 @@ from peerupgrade.core.raising.downgrade import (
     requested_obstacles,
 )
 from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
-from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
 from peerupgrade.core.raising.undisturbed import blamed_members
 from peerupgrade.core.reasons.cluster_reasons import release_remedy
@@ -86,12 +84,6 @@ from peerupgrade.core.rollout.changes import (
     replace_turn,
     skip_member,
     with_rollout,
-)
-from peerupgrade.core.rollout.downgrade import (
-    SEE_VERSIONS,
-    StartDowngrade,
-    after_abort,
-    start_downgrade,
 )
 from peerupgrade.core.rollout.members import (
     are_all_ephemeral,
@@ -116,6 +108,12 @@ from peerupgrade.core.rollout.rollback import (
     roll_back_all,
     rollback_target,
     with_last_good,
+)
+from peerupgrade.core.rollout.rollback_command import (
+    SEE_VERSIONS,
+    StartDowngrade,
+    after_abort,
+    start_downgrade,
 )
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress, turn_text
@@ -350,8 +348,6 @@ def _check_idle(snapshot: Snapshot) -> None:
 
 def _start_task(snapshot: FormedSnapshot, record: FormedRecord, command: StartTask) -> Rollout:
     _check_idle(snapshot)
-    require_level(snapshot, levels.TASKS, "tasks")
-    require_level(snapshot, *command.strategy.needs_level())
     rollout = Rollout(record.next_id, record.acting, command.by, command.reason, snapshot.now_ms)
     rollout = replace(rollout, strategy=command.strategy, task=command.task)
     check_has_effect(rollout, changes_of(command.strategy))
@@ -372,7 +368,6 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
             fix(f"use {record.floor} or newer{_candidate_hint(record.floor, version)}"),
             run(Act.ROLLBACK, version).to(f"return to {version}"),
         )
-    require_level(snapshot, *command.strategy.needs_level())
     rollout = new_rollout(snapshot, record, command)
     lacking = [member for member in snapshot.members.values() if lacks_release(member, version)]
     if not lacking and rollout.phase.goes_forward:
@@ -415,7 +410,6 @@ def _as_prepare_only(snapshot: Snapshot, rollout: Rollout) -> Rollout:
     if not (rollout.phase.goes_forward and can_prepare):
         way = fix("give the nodes a prepare step, for example with the setting prepare_command")
         raise Refusal(f"no node has to prepare {rollout.version}", Rule.NOTHING_TO_DO, way)
-    require_level(snapshot, levels.SCHEDULES, "prepare_only")
     return replace(rollout, prepare_only=True)
 
 
@@ -496,7 +490,6 @@ def _change(
             _check_affects_rollback(rollout, command.changes)
             check_has_effect(rollout, command.changes)
             strategy = dataclasses.replace(rollout.strategy, **command.changes)
-            require_level(snapshot, *strategy.needs_level())
             return replace(rollout, strategy=strategy), HistoryKind.ROLLOUT_CHANGED
         case PauseRollout():
             pause = Hold(command.by, command.reason, snapshot.now_ms)
@@ -655,15 +648,6 @@ def _with_waiver(snapshot: RolloutSnapshot, rollout: Rollout, command: RetryNode
             Rule.NOTHING_TO_RETRY,
             run(Act.RETRY, node=node).to("repeat its failed step"),
             _SEE_NODES,
-        )
-    # An older node knows nothing of the note. It goes on only if a newer master gives it its turn.
-    master = snapshot.members.get(snapshot.record.master)
-    gets_turn = master is not None and master.reports_probes and rollout.turn_of(node) is None
-    if not (member.reports_probes or gets_turn):
-        raise Refusal(
-            f"the release of peerupgrade on {node} is too old for --unprepared",
-            Rule.NOTHING_TO_RETRY,
-            fix("make the release available to {nodes}", node).before(run(Act.RETRY, node=node)),
         )
     return replace(rollout, prepare_waived=(*others, node))
 

@@ -42,7 +42,7 @@ def was_install_completed(
     Args:
         progress: The saved progress of the node's upgrade.
         installed: The version that the node reports now.
-        endings: How the runs of this attempt have ended, oldest first. Older releases note none.
+        endings: How the runs of this attempt have ended, oldest first.
         is_running: Whether `installed` is the release of the process that asks, as in an embedded
             node. The install callback may replace that process without leaving a note. The
             installation counts as complete if that has happened twice, and the new release has
@@ -67,9 +67,8 @@ def weigh_answer(
 ) -> bool | None:
     """Decide like `was_install_completed`, given the `answer` of an agent's `is_done_command`.
 
-    Releases of peerupgrade before 0.2.0 never asked that command about an installation, so it may
-    have been written for other steps only. Its answer therefore counts only if the facts do not
-    contradict it.
+    One command answers for all steps, and may have been written for the others only. Its answer
+    therefore counts only if the facts do not contradict it.
     """
     if _is_known_complete(progress, installed, endings):
         return True

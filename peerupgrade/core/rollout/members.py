@@ -74,7 +74,7 @@ def are_all_ephemeral(members: Collection[Member]) -> bool:
 @once_for_each
 def rollout_names(snapshot: Snapshot) -> frozenset[str]:
     """Return the members that the current rollout lists, and that its percentages refer to."""
-    # A master with an older release of peerupgrade gives turns to ephemeral nodes, too.
+    # A node can return from its turn as an ephemeral one.
     in_turn = [name for name in names_in_turn(snapshot) if name in snapshot.members]
     return groups.names_where(snapshot, _is_listed).union(in_turn)
 
@@ -463,9 +463,7 @@ def _is_restored_unprepared(record: RolloutRecord, member: Member) -> bool:
     progress = member.turn_progress
     if progress is None or not (progress.is_restoring and is_work_of(record.rollout, progress)):
         return False
-    # Older releases of peerupgrade report only `skipped_prepare`, and only until the turn ends.
-    is_waived = not member.reports_probes and member.id in record.rollout.prepare_waived
-    has_skipped = progress.is_unprepared or progress.skipped_prepare or is_waived
+    has_skipped = progress.is_unprepared or progress.skipped_prepare
     return has_skipped and progress.is_installed(member.installed)
 
 

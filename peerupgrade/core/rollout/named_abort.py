@@ -21,8 +21,6 @@ from peerupgrade.core.rollout.decisions import BY_CANARY, BY_FAILURES, BY_STAGE
 class LatestRollout(NamedTuple):
     """What an abort must know about the running rollout, or else about the last one.
 
-    The command line fills this in from the answer of a node that is too old to decide it.
-
     Attributes:
         is_named: Whether it is an upgrade to the version that the abort names.
         by: The operator who has started it; "" if that is not known.

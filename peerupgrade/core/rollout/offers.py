@@ -45,9 +45,9 @@ from peerupgrade.core.raising.downgrade import (
 from peerupgrade.core.raising.freezes import RemoveFreeze
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
-from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.members import are_all_ephemeral, names_in_turn
 from peerupgrade.core.rollout.rollback import failing_with_older, rollback_target
+from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.errors import PeerUpgradeError
 
 CommandRequest = SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition

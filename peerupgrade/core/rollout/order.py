@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, takewhile
 
-from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, Verdict
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, RolloutRecord
@@ -31,6 +31,7 @@ from peerupgrade.core.model.snapshot import (
     needs_release,
     once_for_each,
 )
+from peerupgrade.core.raising.outdated_peers import outdated_peers
 from peerupgrade.core.rollout.budget import (
     blocking_turns,
     down_and_budget,
@@ -187,10 +188,15 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
     # The store would refuse the slot of a member in maintenance. Choosing that member would stall
     # the rollout, although others could go.
     in_maintenance = names_in_maintenance(snapshot)
+    # Beside an outdated peerupgrade, nodes only go back (R36). A dead member cannot interfere.
+    peers = (liveness.of(member.id) for member in outdated_peers(snapshot))
+    # mutant: R36 turn
+    only_back = any(verdict not in (Verdict.DOWN, Verdict.STOPPED) for verdict in peers)
     up = (  # mutant: R37 turn
         member
         for member in _most_urgent_first(snapshot, liveness, upgrades_allowed=upgrades_allowed)
         if member.id not in in_maintenance
+        and (not only_back or goes_back(rollout, member))
         and _is_in_open_zone(snapshot, member, liveness)
         and is_available(record, member, liveness)
         and _has_target_release(record, member)

@@ -90,11 +90,9 @@ def may_lack_release(record: RolloutRecord, member: Member) -> bool:
     if rollout.phase is not RolloutPhase.ROLLING_BACK or member.id in rollout.prepare_waived:
         return False
     good = target_version(record, rollout, member)
-    # Older releases of peerupgrade decide in their turn whether they prepare.
-    decides_later = not member.reports_probes or member.prepare_only_checks
     # If its files are gone, a working member could keep serving the newer code unnoticed.
     # mutant: R76 working
-    needs_no_step = serves_nobody(member) or member.asks_version or decides_later
+    needs_no_step = serves_nobody(member) or member.asks_version or member.prepare_only_checks
     # A member that has had the release must not stay broken while its source is unreachable.
     may_skip = needs_no_step and has_had(member, good)  # mutant: R76 had
     # Only a broken program has nothing to lose if its prepare step has failed.

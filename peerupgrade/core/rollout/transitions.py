@@ -60,7 +60,6 @@ from peerupgrade.core.rollout.preparation import (
     is_rollback_stuck,
     next_preparations,
 )
-from peerupgrade.core.rollout.rollback import with_last_good
 from peerupgrade.core.rollout.slots import has_slot
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage, stage_ends_at_ms
 from peerupgrade.core.rollout.turns import (
@@ -93,7 +92,7 @@ def rollout_decision(
         return None
     record = snapshot.record
     rollout = record.rollout
-    handled = _restore_last_good(snapshot) or handle_unhealthy(snapshot, now_ms, liveness)
+    handled = handle_unhealthy(snapshot, now_ms, liveness)
     handled = handled or _prepare(snapshot, rollout, now_ms, liveness)
     # Failures come first. Otherwise the rollout could end a turn and give the next one although a
     # member has become unhealthy.
@@ -135,23 +134,6 @@ def rollout_decision(
         if member.id in acknowledged and has_slot(snapshot, member.id)
     ]
     return _give_turns(snapshot, members, now_ms) if members else None
-
-
-def _restore_last_good(snapshot: RolloutSnapshot) -> Decision | None:
-    """Return the decision to note a rollback's target again, if an older master has dropped it.
-
-    Older releases of peerupgrade do not know the field `last_good`, and lose it when they write the
-    record.
-    """
-    record = snapshot.record
-    rollout = record.rollout
-    if rollout.last_good is not None or not (rollout.takes_all_back or rollout.rolling_back):
-        return None
-    noted = with_last_good(snapshot, rollout)
-    if noted.last_good is None or noted.last_good.is_same_build(record.acting):
-        return None
-    why = f"the last good release is {noted.last_good}"
-    return changed(DecisionKind.ROLLOUT_ADJUSTED, record, noted, why)
 
 
 def _give_turns(snapshot: RolloutSnapshot, members: Collection[Member], now_ms: int) -> Decision:

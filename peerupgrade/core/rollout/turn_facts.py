@@ -14,7 +14,6 @@ from peerupgrade.core.model.good_release import is_too_late, release_to_restore
 from peerupgrade.core.model.member import HealthState, MembershipState, fails_probes, is_healthy
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
-from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
@@ -140,11 +139,7 @@ class Facts:
         assert turn is not None
         if rollout is None or turn.kind.keeps_version or turn.restores:
             return False
-        # Turns that release 0.1 has stored do not say that they restore.
-        rolls_back = (
-            rollout.phase is RolloutPhase.ROLLING_BACK or turn.node in rollout.rolling_back_set
-        )
-        return not rolls_back and self.installed > turn.version
+        return self.installed > turn.version
 
     @property
     def is_abandoned(self) -> bool:
@@ -177,7 +172,7 @@ class Facts:
         """The release that a rollback installs on this node."""
         record, before = self.record, self.progress.before
         if not has_formed(record) or record.rollout is None or record.rollout.last_good is None:
-            return before  # an older master names no good release, and expects the previous one
+            return before  # only an upgrade names a good release
         return release_to_restore(record, record.rollout, before)
 
     @property
@@ -295,9 +290,9 @@ class Facts:
     def lacks_release(self) -> bool:
         """True if the turn's prepare step has failed, and the program still works."""
         is_serving = self.step is TurnStep.DRAIN and self.may_lack(self.progress.version)
-        # An older master orders a rollback without checking that the node can get the release, so
-        # the node has to refuse by itself.
-        return self.has_failed_to_prepare and is_serving  # mutant: R76 older
+        # The master has judged by the node's last report, and the program may have recovered
+        # since. So the node refuses by itself, too.
+        return self.has_failed_to_prepare and is_serving  # mutant: R76 serving
 
     @property
     def may_miss_files(self) -> bool:

@@ -74,7 +74,7 @@ def _version_before(facts: Facts, *, keeps_version: bool) -> Version:
 
     If the previous installation was not completed, the result is the version from before that
     installation, unless it is below the acting version. A task, such as a restart, keeps the
-    version from before the last upgrade, because older masters need it to roll that upgrade back.
+    version from before the last upgrade, because a rollback of that upgrade may need it.
     """
     last, installed, record = facts.last, facts.installed, facts.membership.persisted_state.record
     if last is None:

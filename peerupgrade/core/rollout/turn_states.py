@@ -1,7 +1,7 @@
 """Names the state of a node's turn.
 
-`TurnProgress` stores a step, a result and one flag for each feature that was added over time,
-because older releases must keep reading it. Only this module turns those fields into the state
+`TurnProgress` stores a step, a result and one flag for each feature, and that format is
+fixed. Only this module turns those fields into the state
 that `turn_table` decides on: where the node is heading, and how far it has got.
 """
 

@@ -29,7 +29,6 @@ from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.messages.requests import SetDowngrade, SetRollout
-from peerupgrade.core.model import levels
 from peerupgrade.core.model.good_release import (
     good_release,
     is_build_of,
@@ -47,7 +46,6 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
     ASK_WHY,
     Act,
-    Refusal,
     Way,
     Ways,
     fix,
@@ -65,7 +63,6 @@ from peerupgrade.core.raising.downgrade import (
     request_downgrade,
     requested_obstacles,
 )
-from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.obstacles import Obstacle
 from peerupgrade.core.reasons.rollout_reasons import in_progress, remedies_to_end
 from peerupgrade.core.refusals import ephemeral_text
@@ -126,7 +123,7 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
         entry = HistoryKind.ROLLED_BACK, command.by, command.reason
         return SetRollout(record.revision, rollback, *entry)
     rollout = new_downgrade(snapshot, record, command)
-    if rollout.version < record.acting and _prepares_first(snapshot, record, rollout):
+    if rollout.version < record.acting and _prepares_first(snapshot, rollout):
         rollout = replace(rollout, lowers_later=True)
     elif rollout.version < record.acting:
         request = RequestDowngrade(
@@ -141,18 +138,16 @@ def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
     """Return the rollback of the current or last rollout, if the command amounts to that.
 
     Once a rollout has ended, a downgrade is preferred, because it obeys all options. A rollback is
-    used then only if a master may be too old for downgrades, or if a member needs a repair that a
-    downgrade would miss.
+    used then only if a member needs a repair that a downgrade would miss.
     """
     if not is_formed(snapshot):
         return None
     record, rollout = snapshot.record, snapshot.record.rollout
     if rollout is None:
         back = reopened_rollback(snapshot, command.by, command.reason)
-        can_downgrade = record.level >= levels.DOWNGRADE_ROLLOUTS
         if back is None or not pending_members(with_rollout(snapshot, back)):
             return None
-        if can_downgrade and not needs_repair(snapshot, back):
+        if not needs_repair(snapshot, back):
             return None
     elif rollout.kind.can_be_rolled_back:
         back = roll_back_all(snapshot, rollout, now=command.now)
@@ -171,7 +166,6 @@ def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
     if "budget" in changes:
         changes = {"budget_percent": 0, **changes}
     strategy = dataclasses.replace(back.strategy, **changes)
-    require_level(snapshot, *strategy.needs_level())
     return leave_out(snapshot, replace(back, strategy=strategy), command.skip)
 
 
@@ -188,14 +182,10 @@ def _with_interrupts(snapshot: Snapshot, rollback: Rollout) -> Rollout | None:
     return None if changed is rollback else changed
 
 
-def _prepares_first(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout) -> bool:
-    """True if members should get the older release ready before the acting version falls.
-
-    Some member must have a prepare step, such as a download, and every member's release of
-    peerupgrade must be new enough to wait for that step as master.
-    """
+def _prepares_first(snapshot: Snapshot, rollout: Rollout) -> bool:
+    """True if members get the older release ready, as by a download, before the version falls."""
     newer = (member for member in snapshot.members.values() if member.installed > rollout.version)
-    return record.level >= levels.PREPARED_DOWNGRADES and any(
+    return any(
         member.prepares and takes_part(member) and member.id not in rollout.skipped_set
         for member in newer
     )
@@ -243,10 +233,6 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
     found = requested_obstacles(record)
     if not found and version < record.acting:
         found = obstacles(snapshot, version, converts_back=command.converts_back)
-    try:
-        require_level(snapshot, levels.DOWNGRADE_ROLLOUTS, "a rollout of an older version")
-    except Refusal as refusal:
-        found.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, refusal.ways))
     newer = [member for member in snapshot.members.values() if member.installed > version]
     if not newer and version < record.acting:  # only the acting version is left to lower
         found += _unknown_release(snapshot, version)
@@ -257,9 +243,7 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
         )
         if version < record.acting:
             flags = " --convert-back --wait" if command.converts_back else ""
-            # Older command lines, and callers of the API, get this refusal for a named version.
-            older = f"up to release 0.5.0, `peerupgrade downgrade start {version}{flags}`"
-            way = fix(f"run `peerupgrade rollback {version}{flags}` ({older})").before(way)
+            way = fix(f"run `peerupgrade rollback {version}{flags}`").before(way)
         found.append(Obstacle(Rule.EPHEMERAL, ephemeral_text(names), (way,)))
     elif {member.id for member in newer if takes_part(member)} <= set(command.skip):
         evidence = f"no node has a newer version than {version}"

@@ -2,15 +2,18 @@
 
 import pytest
 
-from peerupgrade.core.data.drains import changing_versions, waits_only_for_jobs, without_drains
+from peerupgrade.core.data.backlog_waits import (
+    changing_versions,
+    waits_only_for_jobs,
+    without_backlog_waits,
+)
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.raising.downgrade import obstacles
 from tests.core.builders import V, member, record, snapshot
 from tests.core.programs import AGENT, before, begun, done, drain, having, hook, migrating, note
 
 WORKER = having("a", drain(), backlogs=("mail",))
-OLD_MASTER = having("a", drain())
-BY_OLDER_RELEASE = drain(is_repeatable=False)
+UNMARKED = drain(is_repeatable=False)
 
 
 def rules(state):
@@ -18,10 +21,10 @@ def rules(state):
 
 
 def test_an_older_record_counts_as_a_drain_only_while_a_member_announces_it():
-    steps = begun(BY_OLDER_RELEASE, hook())
-    assert without_drains(snapshot(record(), WORKER, steps=steps)) == [hook()]
-    assert without_drains(snapshot(record(), steps=steps)) == [BY_OLDER_RELEASE, hook()]
-    assert without_drains(snapshot(record(), steps=begun(drain()))) == []
+    steps = begun(UNMARKED, hook())
+    assert without_backlog_waits(snapshot(record(), WORKER, steps=steps)) == [hook()]
+    assert without_backlog_waits(snapshot(record(), steps=steps)) == [UNMARKED, hook()]
+    assert without_backlog_waits(snapshot(record(), steps=begun(drain()))) == []
 
 
 def test_a_version_changes_something_unless_it_has_only_drains():
@@ -64,21 +67,3 @@ def test_a_drain_allows_a_downgrade_whether_it_waits_or_has_ended(the_record):
 def test_a_migration_beside_the_drain_forbids_the_downgrade():
     state = snapshot(migrating(), WORKER, having("b", hook()))
     assert rules(state) == ["upgrade_under_way", "step_has_run"]
-
-
-@pytest.mark.parametrize(
-    ("master", "found"),
-    [
-        (OLD_MASTER, ["older_release"]),
-        (having("a", drain("1.0"), drain("3.0")), []),
-        (having("a", drain(), lease_ms=1, lease_until_ms=1), []),
-    ],
-)
-def test_a_master_that_takes_a_drain_for_a_migration_is_an_obstacle(master, found):
-    assert rules(snapshot(record("2.0", master="a"), master, member("b", "2.0"))) == found
-
-
-@pytest.mark.parametrize(("steps", "found"), [([drain()], ["older_release"]), ([], [])])
-def test_after_a_failed_release_an_older_master_minds_only_a_drain_that_has_begun(steps, found):
-    observer = having("a", drain(), observes=True)
-    assert rules(snapshot(migrating(master="a"), observer, steps=begun(*steps))) == found
