@@ -11,7 +11,6 @@ async with node:
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
@@ -20,7 +19,6 @@ from datetime import UTC, datetime, timedelta
 from inspect import isawaitable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from peerupgrade.base.wording.foreign_text import error_text
 from peerupgrade.core.data.partition_requests import is_elsewhere
 from peerupgrade.core.messages.replies import (
     Failed,
@@ -33,6 +31,7 @@ from peerupgrade.core.messages.replies import (
     Written,
 )
 from peerupgrade.core.messages.requests import (
+    Author,
     DataRequest,
     Delete,
     Fetch,
@@ -43,12 +42,14 @@ from peerupgrade.core.messages.requests import (
     Write,
 )
 from peerupgrade.core.model.collections import KEEP_TTL
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import (
     ConflictError,
     DataError,
     OutageError,
+    RefusedError,
     ServerRefusesError,
     StaleVersionError,
     UnavailableError,
@@ -56,13 +57,13 @@ from peerupgrade.errors import (
 from peerupgrade.runtime.collections.formats import Codec, Formats
 from peerupgrade.runtime.collections.generic import Generic, Value
 from peerupgrade.runtime.collections.latency import LatencyMeter
-from peerupgrade.runtime.collections.parts import Fingerprint
+from peerupgrade.runtime.collections.parts import Fingerprint, Given
 from peerupgrade.runtime.collections.read_errors import name_record
+from peerupgrade.runtime.collections.round_trips import checked_payload, recoded_payload
 
 CurrentWriter: TypeAlias = Callable[[], tuple[Origin, Version] | None]
 OnError: TypeAlias = Callable[[str, Exception], object]
 
-log = logging.getLogger("peerupgrade")
 
 _RETRY = "read the record again and retry the write once the node operates"
 _STALE_CAUSES = {"acting": "the acting version has changed", "member": "it is no longer a member"}
@@ -124,8 +125,6 @@ class Access:
         current_writer: Returns the `Origin` of the node's writes and its operating version; None if
             it may not write. It fails before the node was started.
         parse: Parses a version by the cluster's rules for versions, such as PEP 440.
-        keeps_types: Tells whether all members can read values that are stored with their types,
-            such as dates.
         catch_up: Is called after a write was refused. It waits briefly until the node can write
             again, and returns whether another attempt makes sense. Its arguments are the node's
             identity in the refused write (None if nothing was sent), and the store's reason.
@@ -133,18 +132,19 @@ class Access:
         registered: Is called with the name of a collection and its new format.
         is_outage: Tells whether only the store keeps the node from writing.
         asks_version: Is called when the program may be waiting for a format that is not active yet.
+        author: Returns the master job or hook that is writing to the collection of this name.
     """
 
     call: Callable[[DataRequest], Awaitable[Reply]]
     current_writer: CurrentWriter
     latency: LatencyMeter
     parse: Callable[[str], Version] = parse_version
-    keeps_types: Callable[[], bool] = lambda: True
     catch_up: Callable[[Origin | None, str], Awaitable[bool]] = _never
     obstacle: Callable[[], str] = lambda: ""
     registered: Callable[[str, Version], None] = lambda _collection, _format: None
     is_outage: Callable[[], bool] = lambda: False
     asks_version: Callable[[], None] = lambda: None
+    author: Callable[[str], Author | None] = lambda _collection: None
 
 
 class Collection(Generic[Value]):
@@ -161,8 +161,7 @@ class Collection(Generic[Value]):
 
     def __init__(self, name: str, access: Access) -> None:
         self.name = name
-        self.formats = Formats(name, access.parse, access.keeps_types)
-        self._warned: set[str | type[Exception]] = set()
+        self.formats = Formats(name, access.parse)
         self._access = access
 
     def format(
@@ -173,6 +172,7 @@ class Collection(Generic[Value]):
         decode: Codec | None = None,
         upgrade: Codec | None = None,
         downgrade: Codec | None = None,
+        lossy: bool | Iterable[str] = False,
     ) -> None:
         """Register the data format that release `version` introduced.
 
@@ -187,11 +187,14 @@ class Collection(Generic[Value]):
             upgrade: Converts a value from the previous format. Every format but the first needs it.
             downgrade: Converts a value to the previous format. Without it, the program must write
                 values in the previous format until this one is active.
+            lossy: The fields that `upgrade` or `downgrade` give up on purpose, such as `"fax"`,
+                `"address.zip"` or `"items[].note"`; True for all. A value that would lose any other
+                field is neither written nor converted.
 
         Raises:
             ConfigError: The format is not newer than the previous one, or has no upgrade.
         """
-        self.formats.register(version, encode, decode, upgrade, downgrade)
+        self.formats.register(version, encode, decode, upgrade, downgrade, lossy)
         self._access.registered(self.name, self.formats.versions[-1])
 
     @property
@@ -291,8 +294,8 @@ class Collection(Generic[Value]):
             key: The key under which the record is stored.
             value: The new value.
             ttl_s: The lifetime of the record in seconds, or 0 for no limit.
-            keep_ttl: Keep the expiry that the record has, in place of `ttl_s`. A record that does
-                not exist gets no limit, so give `expect` if it may have expired.
+            keep_ttl: Keep the expiry that the record has, in place of `ttl_s`. The record must
+                exist.
             expect: Write only if the record still has this stamp, the number that a read or the
                 last write returned. With 0, write only if it does not exist.
             format: The format of `value`. The default is the newest one.
@@ -303,17 +306,19 @@ class Collection(Generic[Value]):
         Raises:
             StaleVersionError: The node may not serve, or has not followed a new acting version
                 within seconds; nothing was written.
-            ConflictError: The record has another stamp; nothing was written.
-            DataError: The value cannot be converted to the format of the version that the node
-                behaves as.
+            ConflictError: The record has another stamp, or is gone despite `keep_ttl`; nothing was
+                written.
+            DataError: The value would not be read back as it is from the format of the version that
+                the node behaves as; nothing was written.
+            RefusedError: The caller is a master job or a hook that was replaced; nothing was
+                written.
         """
-        batch = self.batch()
-        batch.put(key, value, ttl_s=ttl_s, keep_ttl=keep_ttl, expect=expect, format=format)
-        (stamp,) = await self.write(batch._changes)  # noqa: SLF001 - nobody can repeat this batch
+        change = _Change(key, value, format, _lifetime_ms(key, ttl_s, keep_ttl=keep_ttl), expect)
+        (stamp,) = await self.write((change,))
         return stamp
 
     async def delete(self, key: str, *, expect: int | None = None) -> None:
-        """Delete a record if it exists.
+        """Delete a record if it exists, and any value of its key that an operator has skipped.
 
         With `expect`, delete it only if it still has this stamp, a number that changes with every
         write.
@@ -351,6 +356,12 @@ class Collection(Generic[Value]):
         match reply:
             case Written(stamps):
                 return stamps
+            case Mismatch(index, 0) if changes[index].ttl_ms == KEEP_TTL:
+                raise ConflictError(
+                    f"record {changes[index].key!r} of {self.name!r} does not exist or has expired,"
+                    " so there is no expiry to keep",
+                    hint="to create it, give ttl_s in place of keep_ttl",
+                )
             case Mismatch(index, stamp):
                 actual = f"has stamp {stamp}" if stamp else "does not exist"
                 raise ConflictError(
@@ -388,16 +399,18 @@ class Collection(Generic[Value]):
         needs_newer = True  # unless the changes can be written as they were meant
         try:
             target = self.formats.written_at(operating)
-            wire = tuple(change.encode(self.formats, target) for change in changes)
-            needs_newer = any(change.format not in (None, target) for change in changes)
+            # Lists are built faster than generators run, which shows in the write of one record.
+            wire = tuple([change.encode(self.formats, target) for change in changes])
+            needs_newer = not {change.format for change in changes} <= {None, target}
         finally:
             if needs_newer and any(version > operating for version in self.formats.versions):
                 self._access.asks_version()
         self._check_size(wire)
-        for change, put in zip(changes, wire, strict=True):
-            if isinstance(put, Put):
-                self._warn_of_loss(change, put)
-        return origin, operating, await self._ask(Write(origin, self.name, wire))
+        author = self._access.author(self.name)
+        reply = await self._ask(Write(origin, self.name, wire, author=author))
+        if author is not None and reply == Stale("replaced"):
+            raise _replaced_error(self.name, author)
+        return origin, operating, reply
 
     def _check_size(self, wire: Sequence[Put | Delete]) -> None:
         sizes: dict[str, int] = {}
@@ -414,41 +427,6 @@ class Collection(Generic[Value]):
                 hint="write smaller batches, and keep large files elsewhere and their address here",
             )
 
-    def _warn_of_loss(self, change: _Change, put: Put) -> None:
-        """Warn once of each way in which a written value will differ when it is read back."""
-        try:
-            what = self.formats.find_change(change.value, put.payload, change.format, put.format)
-        except Exception as error:  # noqa: BLE001 - codecs may raise anything
-            # The write goes on, because only readers may have what `decode` needs, such as a key.
-            if type(error) not in self._warned:
-                self._warned.add(type(error))
-                log.warning(
-                    "record %r of %r is written in format %s, but this node cannot read it back"
-                    " (%s). Check that decode and upgrade accept what encode and downgrade return",
-                    *(change.key, self.name, put.format, error_text(error)),
-                )
-            return
-        if what and what not in self._warned:
-            self._warned.add(what)
-            log.warning("record %r of %r: %s", change.key, self.name, what)
-            if not (self._access.keeps_types() or self.formats.is_plain):
-                self._warn_of_types("Once the last node has a peerupgrade with protocol level 3")
-
-    def announce_types(self) -> None:
-        """Log that values such as dates now keep their types, unless the collection is plain."""
-        if not self.formats.is_plain:
-            self._warn_of_types(
-                "Every node now has a peerupgrade with protocol level 3. From now on"
-            )
-
-    def _warn_of_types(self, when: str) -> None:
-        log.warning(
-            "%s, dates, decimals and tuples that are written to %r are read back with their types,"
-            " not as strings and lists. To keep plain values, for example for json.dumps, write"
-            " node.collection(%r, plain=True)",
-            *(when, self.name, self.name),
-        )
-
     # --- requests ---------------------------------------------------------------------------------
 
     def _writer(self) -> tuple[Origin, Version]:
@@ -462,7 +440,7 @@ class Collection(Generic[Value]):
 
     def _record(self, key: str, stored: StoredDocument) -> Record[Value]:
         try:
-            value = self.formats.decode(stored)
+            value = self.formats.read(stored)
         except Exception as error:
             name_record(error, self.name, key, stored.format)
             raise
@@ -496,6 +474,17 @@ class Collection(Generic[Value]):
         return reply
 
 
+def _replaced_error(collection: str, author: Author) -> RefusedError:
+    who = f"the master job {author.job!r}" if author.job else "the hook"
+    return RefusedError(
+        f"nothing is written to {collection!r}, because {who} has lost its lock, and another node"
+        " may have taken over",
+        rule=Rule.FENCED,
+        hint="let this error end it; a task that is meant to outlast it needs a context of its own:"
+        " asyncio.create_task(work(), context=contextvars.Context())",
+    )
+
+
 def _check_keys(*keys: str) -> None:
     for key in keys:
         if not isinstance(key, str):
@@ -507,6 +496,22 @@ def _check_keys(*keys: str) -> None:
             )
 
 
+def _lifetime_ms(key: str, ttl_s: float, *, keep_ttl: bool) -> int:
+    """Check the arguments of a write, and return its lifetime as the store takes it."""
+    _check_keys(key)
+    try:
+        ttl_ms = max(1, round(ttl_s * 1000)) if ttl_s else 0
+    except (TypeError, ValueError, OverflowError) as error:
+        hint = "give a number of seconds"
+        raise DataError(f"ttl_s is {ttl_s!r:.100}", hint=hint) from error
+    if keep_ttl and ttl_ms:
+        raise DataError(
+            f"the write of record {key!r} has both ttl_s and keep_ttl",
+            hint="give ttl_s for a new lifetime, or keep_ttl for the present one",
+        )
+    return KEEP_TTL if keep_ttl else ttl_ms
+
+
 @dataclass(slots=True)
 class _Change:
     """One write or deletion in a batch, before its value is encoded.
@@ -515,7 +520,8 @@ class _Change:
         first_attempt: What was first made of a value that was not copied whole. The program's
             functions may have changed that value, so further attempts start from this document.
             The result is the same as if the first attempt had been stored and then converted.
-        at_failure: The state of that value when its batch last failed. If the program corrects the
+        at_put: The state of the value when it was added to a batch, until that is first committed.
+        at_failure: The state of the value when its batch last failed. If the program corrects the
             value afterwards, the first attempt is outdated.
     """
 
@@ -526,6 +532,7 @@ class _Change:
     expect: int | None
     delete: bool = False
     first_attempt: StoredDocument | None = None
+    at_put: Given | None = None
     at_failure: Fingerprint | None = None
 
     def note_failure(self) -> None:
@@ -544,9 +551,11 @@ class _Change:
             return Delete(self.key, self.expect)  # mutant: delete stamp
         # A codec may have changed the value in the first attempt, and must not convert it twice.
         if self.first_attempt is not None:  # mutant: exposed value
-            payload = formats.recode(self.first_attempt, target)
+            payload = recoded_payload(formats, self.key, self.first_attempt, target)
         else:
-            payload, was_exposed = formats.encode_for_write(self.value, self.format, target)
+            payload, was_exposed = checked_payload(
+                formats, self.key, self.value, self.format, target
+            )
             if was_exposed:
                 self.first_attempt = StoredDocument(target, 0, payload)
         # With the expected stamp, the store refuses to overwrite a value that was written since.
@@ -572,27 +581,15 @@ class WriteBatch(Generic[Value]):
     ) -> None:
         """Add the write of a record to the batch. Nothing is sent before `commit`.
 
-        The batch keeps `value` itself until then, so do not reuse the object for another record.
+        The batch keeps `value` itself until then. If you change that object, `commit` fails.
 
         `ttl_s` is the record's lifetime in seconds, or 0 for no limit. With `expect`, the batch
         fails unless the record still has this stamp, a number that changes with every write; 0
         requires that the record does not exist. `format` is the format of `value`, by default the
-        newest one. With `keep_ttl`, the record keeps the expiry that it has.
+        newest one. With `keep_ttl`, the record must exist, and keeps its expiry.
         """
-        _check_keys(key)
-        try:
-            ttl_ms = max(1, round(ttl_s * 1000)) if ttl_s else 0
-        except (TypeError, ValueError, OverflowError) as error:
-            hint = "give a number of seconds"
-            raise DataError(f"ttl_s is {ttl_s!r:.100}", hint=hint) from error
-        if keep_ttl:
-            if ttl_ms:
-                raise DataError(
-                    f"the write of record {key!r} has both ttl_s and keep_ttl",
-                    hint="give ttl_s for a new lifetime, or keep_ttl for the present one",
-                )
-            ttl_ms = KEEP_TTL
-        self._changes.append(_Change(key, value, format, ttl_ms, expect))
+        ttl_ms = _lifetime_ms(key, ttl_s, keep_ttl=keep_ttl)
+        self._changes.append(_Change(key, value, format, ttl_ms, expect, at_put=Given(value)))
 
     def delete(self, key: str, *, expect: int | None = None) -> None:
         """Add the deletion of a record to the batch. Nothing is sent before `commit`.
@@ -619,10 +616,20 @@ class WriteBatch(Generic[Value]):
         Raises:
             StaleVersionError: The node may not serve, or has not followed a new acting version.
             ConflictError: A record does not have the expected stamp.
-            DataError: A value cannot be converted or stored.
+            DataError: A value cannot be converted or stored, or was changed between its `put` and
+                the first commit. In the last case, use a new batch.
         """
         changes = tuple(self._changes)
         for change in changes:
+            if change.at_put is not None and change.at_put.has_changed:
+                raise DataError(
+                    f"the value for record {change.key!r} of {self._collection.name!r} was changed"
+                    " after its put, so nothing of the batch is written",
+                    hint="give each put an object of its own, as in batch.put(key, dict(row)), and"
+                    " fill it first",
+                )
+        for change in changes:
+            change.at_put = None
             change.follow_correction()
         try:
             stamps = await self._collection.write(changes)

@@ -7,11 +7,13 @@ then encoded. The payload of a document is the encoded value in msgpack: see `ty
 
 The program's functions may change their argument. When reading, they get a value that was just
 decoded, and that nobody else has. When writing, they get a copy: see `copies`.
+
+`round_trips` decides whether a result may be stored. Formats are given by their index here.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple, TypeAlias
@@ -19,17 +21,17 @@ from typing import Any, NamedTuple, TypeAlias
 import msgspec
 
 from peerupgrade.base.boundary import boundary
-from peerupgrade.base.wording.foreign_text import error_text, message_of
-from peerupgrade.core.messages.requests import Conversion, StoredDocument
+from peerupgrade.base.wording.foreign_text import message_of
+from peerupgrade.core.data.field_names import EVERYTHING
+from peerupgrade.core.messages.requests import StoredDocument
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, DataError
 from peerupgrade.runtime.collections import types
-from peerupgrade.runtime.collections.copies import Outcome, call_on_copy, call_once
+from peerupgrade.runtime.collections.copies import call_on_copy, call_once
 
 Codec: TypeAlias = Callable[[Any], Any]
 
-_ERROR_CHARS_MAX = 500
 _UNSTORABLE = (RecursionError, TypeError, ValueError, OverflowError, msgspec.MsgspecError)
 
 
@@ -53,6 +55,17 @@ class Format:
     decode: Codec
     upgrade: Codec | None
     downgrade: Codec | None
+    lossy: tuple[str, ...] = ()
+
+    @property
+    def has_codec(self) -> bool:
+        """Whether the program encodes or decodes the values itself."""
+        return self.encode is not _unchanged or self.decode is not _unchanged
+
+    @property
+    def is_write_only(self) -> bool:
+        """Whether the program encodes values, and gets them back as they were encoded."""
+        return self.encode is not _unchanged and self.decode is _unchanged
 
 
 @dataclass(eq=False)
@@ -62,16 +75,15 @@ class Formats:
     Each format is named after the version that introduced it.
 
     Attributes:
-        is_plain: Whether values such as dates always lose their types and are read back as strings,
-            even if all members could read them with their types.
+        is_plain: Whether values such as dates lose their types, and are read back as strings.
     """
 
     collection: str
     parse: Callable[[str], Version] = parse_version
-    keeps_types: Callable[[], bool] = lambda: True
     is_plain: bool = False
     _formats: list[Format] = field(default_factory=list)
     _places: dict[str, int] = field(default_factory=dict)  # key of a version -> place in the list
+    _spelled: dict[str, int] = field(default_factory=dict)  # the same by its text, which is faster
 
     def register(
         self,
@@ -80,15 +92,17 @@ class Formats:
         decode: Codec | None,
         upgrade: Codec | None,
         downgrade: Codec | None,
+        lossy: bool | Iterable[str] = False,
     ) -> None:
         """Register the data format that release `version` introduced. Begin with the oldest.
 
         `encode` and `decode` convert a value to and from one that msgpack can represent; None
         leaves it unchanged. `upgrade` converts a value from the previous format, and `downgrade`
-        back to it.
+        back to it. `lossy` names the fields that they may lose.
 
         Raises:
-            ConfigError: The format is not newer than the previous one, or has no upgrade.
+            ConfigError: The format is not newer than the previous one, or has no upgrade, or
+                `lossy` is no list of names.
             VersionError: The version cannot be read.
         """
         parsed = self.parse(version)
@@ -103,10 +117,20 @@ class Formats:
                 f"format {version} of {self.collection!r} has no upgrade",
                 hint=f"give upgrade, which converts values from format {self._formats[-1].version}",
             )
-        self._places[parsed.key] = len(self._formats)
+        names = _lossy_names(lossy, f"format {version} of {self.collection!r}")
+        self._places[parsed.key] = self._spelled[str(parsed)] = len(self._formats)
         self._formats.append(
-            Format(parsed, encode or _unchanged, decode or _unchanged, upgrade, downgrade)
+            Format(parsed, encode or _unchanged, decode or _unchanged, upgrade, downgrade, names)
         )
+
+    def __getitem__(self, index: int) -> Format:
+        """Return a format by its index, which is 0 for the oldest."""
+        return self._formats[index]
+
+    @property
+    def newest(self) -> int:
+        """The index of the format in which the program has its values."""
+        return len(self._formats) - 1
 
     @property
     def versions(self) -> tuple[Version, ...]:
@@ -120,45 +144,39 @@ class Formats:
 
     def written_at(self, operating: Version) -> str:
         """Return the newest format that is not newer than `operating`, or raise `DataError`."""
-        fitting = [fmt for fmt in self._formats if fmt.version <= operating]
-        if not fitting:
-            hint = "register the format of that time"
-            if self._formats:
-                first = str(self._formats[0].version)
-                hint += f"; or, if the collection is new, write only if node.is_active({first!r})"
-            raise DataError(
-                f"collection {self.collection!r} has no format for version {operating}",
-                hint=hint,
-            )
-        return str(fitting[-1].version)
+        for fmt in reversed(self._formats):
+            if fmt.version <= operating:
+                return str(fmt.version)
+        hint = "register the format of that time"
+        if self._formats:
+            first = str(self._formats[0].version)
+            hint += f"; or, if the collection is new, write only if node.is_active({first!r})"
+        raise DataError(
+            f"collection {self.collection!r} has no format for version {operating}", hint=hint
+        )
 
-    def encode(self, value: Any, given: str | None, wanted: str) -> bytes:
-        """Encode a value of the format `given`, by default the newest, in the format `wanted`.
+    def lossy(self, begin: int, end: int) -> tuple[str, ...]:
+        """Return the fields that the program gives up between two formats, in either direction."""
+        between = self._formats[min(begin, end) + 1 : max(begin, end) + 1]
+        return tuple(name for fmt in between for name in fmt.lossy)
+
+    def encode(self, value: Any, begin: int, end: int) -> Encoded:
+        """Encode a program's value of the format `begin` in the format `end`.
 
         A missing downgrade, or a value that msgpack cannot represent, raises `DataError`.
         """
-        return self.encode_for_write(value, given, wanted).payload
-
-    def encode_for_write(self, value: Any, given: str | None, wanted: str) -> Encoded:
-        """Do what `encode` does, and also tell whether `value` may have been changed by that."""
-        begin = len(self._formats) - 1 if given is None else self._index(given)
-        end = self._index(wanted)
+        if begin == end and self._formats[end].encode is _unchanged:
+            # Without a function of the program, nothing could change the value.
+            return Encoded(self._pack(value, begin, end), was_exposed=False)
         convert = partial(self._convert, self._conversions(begin, end), end)
-        if begin != end:
-            outcome = call_on_copy(convert, value)
-        elif self._formats[end].encode is not _unchanged:
-            outcome = call_once(convert, value)
-        else:  # without a function of the program, nothing could change the value
-            outcome = Outcome(convert(value))
-        return Encoded(self._pack(outcome.result, end), outcome.was_exposed)
+        outcome = call_on_copy(convert, value) if begin != end else call_once(convert, value)
+        return Encoded(self._pack(outcome.result, begin, end), outcome.was_exposed)
 
-    def recode(self, document: StoredDocument, wanted: str) -> bytes:
-        """Return a document's payload in an older or a newer format. It fails as `encode` does."""
-        begin, end = self._index(document.format), self._index(wanted)
-        if begin == end:
-            return document.payload
+    def recode(self, payload: bytes, begin: int, end: int) -> bytes:
+        """Decode a payload of the format `begin`, and encode it in `end`, or fail as `encode`."""
         conversions = self._conversions(begin, end)
-        return self._pack(self._convert(conversions, end, self._decode(document, begin)), end)
+        value = self._convert(conversions, end, self.decode(payload, begin, begin))
+        return self._pack(value, begin, end)
 
     def _conversions(self, begin: int, end: int) -> list[Codec]:
         """Return the functions that lead from the format at index `begin` to the one at `end`."""
@@ -185,18 +203,22 @@ class Formats:
         except _UNSTORABLE as error:
             raise self._cannot_store(error) from error
 
-    def _pack(self, value: Any, place: int) -> bytes:
-        """Return the payload of a value that is ready for the format at index `place`.
+    def _pack(self, value: Any, begin: int, end: int) -> bytes:
+        """Return the payload of a value that has come from the format `begin` to `end`.
 
         A format with its own `encode` or `decode` function is stored without the types of values
-        such as dates, so that these functions get the same plain values as with earlier releases of
-        peerupgrade.
+        such as dates, so that `decode` gets the same plain values from every stored document.
         """
-        fmt = self._formats[place]
-        is_own = fmt.encode is not _unchanged or fmt.decode is not _unchanged
-        keeps_types = self.keeps_types() and not (is_own or self.is_plain)
+        keeps_types = not (self._formats[end].has_codec or self.is_plain)
         try:
-            return types.encode(value, keeps_types=keeps_types)
+            # What a downgrade returns is read by `upgrade`, which may expect a dictionary.
+            return types.encode(value, keeps_types=keeps_types, is_exact=begin <= end)
+        except types.ChangedTypeError as error:
+            raise DataError(
+                f"a value of {self.collection!r} cannot be stored, because {error}",
+                hint="give `format` the functions `encode` and `decode`; or, to read dictionaries"
+                f" and plain values, write node.collection({self.collection!r}, plain=True)",
+            ) from None
         except _UNSTORABLE as error:
             raise self._cannot_store(error) from error
 
@@ -213,88 +235,24 @@ class Formats:
             " of it",
         )
 
-    def decode(self, document: StoredDocument) -> Any:
+    def read(self, document: StoredDocument) -> Any:
         """Decode a stored document and upgrade it to the newest format, or raise `DataError`."""
-        return self._decode(document, len(self._formats) - 1)
-
-    def decode_unconverted(self, document: StoredDocument) -> Any:
-        """Decode a stored document in its own format, or raise `DataError`."""
-        return self._decode(document, self._index(document.format))
-
-    def convert(self, key: str, document: StoredDocument, target: str) -> Conversion:
-        """Convert a document to `target` without writing it. A failure is part of the result."""
-        try:
-            payload = self.recode(document, target)
-        except Exception as error:  # noqa: BLE001 - whatever the codec raises parks the document
-            reason = error_text(error)[:_ERROR_CHARS_MAX]
-            # The error parks the document. Without it, the empty payload would replace the value.
-            # mutant: failed codec
-            return Conversion(key, document.format, document.stamp, error=reason)
-        return Conversion(key, document.format, document.stamp, payload)
-
-    def convert_all(
-        self, documents: Sequence[tuple[str, StoredDocument]], target: str
-    ) -> tuple[Conversion, ...]:
-        """Call `convert` for each document, which is given with its key."""
-        return tuple(self.convert(key, document, target) for key, document in documents)
+        return self.decode(document.payload, self.index(document.format), len(self._formats) - 1)
 
     def is_newer(self, format_: str, than: str) -> bool:
         """Return True if one registered format has followed another."""
-        return self._index(format_) > self._index(than)
+        return self.index(format_) > self.index(than)
 
     def is_reversible(self, newer: str, older: str) -> bool:
         """Return True if values can be converted back from the format `newer` to `older`."""
-        between = self._formats[self._index(older) + 1 : self._index(newer) + 1]
+        between = self._formats[self.index(older) + 1 : self.index(newer) + 1]
         return all(fmt.downgrade is not None for fmt in between)
 
-    def find_unreadable(self, document: StoredDocument) -> str:
-        """Describe why a document cannot be decoded in its own format; "" if it can."""
-        try:
-            self.decode_unconverted(document)
-        except Exception as error:  # noqa: BLE001 - codecs may raise anything
-            reason = f"format {document.format} cannot decode the result: {error_text(error)}"
-            return reason[:_ERROR_CHARS_MAX]
-        return ""
-
-    def find_loss(self, newer: StoredDocument, older: StoredDocument) -> str:
-        """Describe why converting `newer` back does not restore `older`; "" if it does."""
-        try:
-            payload = self.recode(newer, older.format)
-        except Exception as error:  # noqa: BLE001 - codecs may raise anything
-            reason = error_text(error)
-            return f"the downgrade failed: {reason}"[:_ERROR_CHARS_MAX]
-        if types.decode(payload) == types.decode(older.payload):
-            return ""
-        return "the downgrade returns a different value than the original"
-
-    def find_unkept(self, newer: StoredDocument, older: str) -> set[str]:
-        """Return the names of the fields of a document that the format `older` cannot preserve.
-
-        `newer` is a document in a newer format. Each of its fields is given another value, and the
-        document is converted to `older` and back. The field is reported if that value is lost.
-        """
-        newest = self._index(newer.format)
-        try:
-            value = self._decode(newer, newest)
-        except Exception:  # noqa: BLE001 - `find_loss` reports the failure of a codec
-            return set()
-        unkept = set()
-        for name, field_value in value.items() if isinstance(value, dict) else ():
-            try:
-                changed = {**self._decode(newer, newest), name: another(field_value)}
-                payload = self.encode(changed, newer.format, older)
-                back = self._decode(StoredDocument(older, 0, payload), newest)
-                if back.get(name) != changed[name]:
-                    unkept.add(str(name))
-            except Exception:  # noqa: BLE001, S112 - codecs may refuse the changed value
-                continue
-        return unkept
-
     @boundary()
-    def _decode(self, document: StoredDocument, end: int) -> Any:
-        begin = self._index(document.format)
+    def decode(self, payload: bytes, begin: int, end: int) -> Any:
+        """Decode a payload of the format `begin`, and upgrade it to `end`."""
         try:
-            value = types.decode(document.payload)
+            value = types.decode(payload)
             if self.is_plain:  # the document may be older than that choice
                 value = types.plain(value)
             value = self._formats[begin].decode(value)
@@ -308,28 +266,11 @@ class Formats:
             value = fmt.upgrade(value)
         return value
 
-    def find_change(self, value: Any, payload: bytes, given: str | None, stored: str) -> str:
-        """Describe how a written value will differ when it is read back; "" if it will not.
-
-        `value` has the format `given`, by default the newest, and `payload` has the format
-        `stored`. If it cannot be read back at all, that error passes.
-        """
-        begin = len(self._formats) - 1 if given is None else self._index(given)
-        read_back = self._decode(StoredDocument(stored, 0, payload), begin)
-        try:
-            if begin < self._index(stored) or read_back == value or repr(read_back) == repr(value):
-                return ""
-            if self.is_plain and read_back == types.plain(value):
-                return ""  # the author has asked for that
-            what = _difference(value, read_back)
-        except Exception:  # noqa: BLE001 - `==` may raise anything
-            return ""
-        return (
-            what if begin == self._index(stored) else f"{what}, because format {stored} is written"
-        )
-
-    def _index(self, name: str) -> int:
-        place = self._places.get(self.parse(name).key)
+    def index(self, name: str) -> int:
+        """Return the index of a format, or raise `DataError` if it is not registered."""
+        place = self._spelled.get(name)
+        if place is None:
+            place = self._places.get(self.parse(name).key)
         if place is not None:
             return place
         known = ", ".join(map(str, self.versions)) or "none"
@@ -339,25 +280,14 @@ class Formats:
         )
 
 
-def _difference(value: Any, read_back: Any) -> str:
-    if isinstance(read_back, dict) and isinstance(value, dict):
-        names = sorted(str(key) for key in value if read_back.get(key) != value[key])
-        return f"{', '.join(names)} changes or is lost when it is read back"
-    if type(read_back) is not type(value):
-        return f"{type(value).__name__} is read back as {type(read_back).__name__}"
-    return "it is read back as another value"
-
-
-def another(value: Any) -> Any:
-    """Return a value that differs from the given one, and if possible has the same type."""
-    match value:
-        case bool():
-            return not value
-        case int() | float():
-            return value + 1
-        case str():
-            return value + "x"
-        case list():
-            return [*value, *value[:1]] or ["x"]
-        case _:
-            return "x"
+def _lossy_names(lossy: bool | Iterable[str], owner: str) -> tuple[str, ...]:
+    if isinstance(lossy, bool):
+        return (EVERYTHING,) if lossy else ()
+    is_one = isinstance(lossy, str) or not isinstance(lossy, Iterable)
+    names: tuple[Any, ...] = (lossy,) if is_one else tuple(lossy)
+    if not all(isinstance(name, str) and name for name in names):
+        raise ConfigError(
+            f"{owner} has lossy={lossy!r:.100}",
+            hint='name the fields that it gives up, as in lossy=["fax", "address.zip"]',
+        )
+    return names

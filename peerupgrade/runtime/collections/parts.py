@@ -19,9 +19,10 @@ from types import FunctionType, MemberDescriptorType, ModuleType, NoneType, Simp
 from typing import Any
 from uuid import UUID
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 
 SCALARS = frozenset((str, int, float, bool, bytes, NoneType, object))
+_PLAIN = SCALARS | {dict, list, tuple}
 EMPTY = object()  # stands for a slot that has no value
 _SHARED = (
     *(str, bytes, Number, frozenset, range, date, time, timedelta, tzinfo, UUID, PurePath, Pattern),
@@ -112,14 +113,20 @@ def are_identical(some: Collection[Any], others: Collection[Any]) -> bool:
 
 
 class Fingerprint:
-    """Remembers everything that a value refers to, and so can tell whether it was changed since."""
+    """Remembers everything that a value refers to, and so can tell whether it was changed since.
 
-    def __init__(self, value: Any) -> None:
+    With `skips_private`, it does not look into the objects in private attributes. Those lead to the
+    machinery of a library, such as the session of a row, which changes all the time.
+    """
+
+    def __init__(self, value: Any, *, skips_private: bool = False) -> None:
         self._parts: list[tuple[Any, list[Any] | bytes]] = []
         pending, seen = deque([value]), {id(value)}
         while pending and len(self._parts) < _FINGERPRINTED_MAX:
             parts = _parts_of(owner := pending.popleft())
             self._parts.append((owner, parts))
+            if skips_private and layout_of(type(owner)).has_dict:
+                seen.update(map(id, _private_objects(owner)))
             for part in parts if isinstance(parts, list) else ():
                 if id(part) not in seen and layout_of(type(part)).nature is not Nature.SHARED:
                     seen.add(id(part))
@@ -134,6 +141,41 @@ class Fingerprint:
             else are_identical(parts, _parts_of(owner))
             for owner, parts in self._parts
         )
+
+
+class Given:
+    """Tells whether a value is still the one that a program has given, at little cost."""
+
+    __slots__ = ("_state", "_value")
+
+    def __init__(self, value: Any) -> None:
+        self._value = value
+        self._state = _packed(value) or Fingerprint(value, skips_private=True)
+
+    @property
+    def has_changed(self) -> bool:
+        """Whether the program has changed the value since."""
+        if isinstance(self._state, Fingerprint):
+            return self._state.has_changed
+        return _packed(self._value) != self._state
+
+
+def _packed(value: Any) -> bytes:
+    """Encode plain data, which takes a tenth of the time of a fingerprint; b"" for all else."""
+    if type(value) not in _PLAIN:
+        return b""
+    try:
+        return msgpack.encode(value)
+    except Exception:  # noqa: BLE001 - the write reports whatever is wrong with the value
+        return b""
+
+
+def _private_objects(owner: Any) -> list[Any]:
+    return [
+        attribute
+        for name, attribute in [*dictionaries_of([owner])[0].items()]
+        if str(name).startswith("_") and layout_of(type(attribute)).nature is Nature.OBJECT
+    ]
 
 
 def _parts_of(value: Any) -> list[Any] | bytes:

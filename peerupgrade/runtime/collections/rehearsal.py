@@ -22,7 +22,7 @@ from contextlib import suppress
 import msgspec
 
 from peerupgrade.adapters.ports import Store
-from peerupgrade.core.data.lost_fields import add_names
+from peerupgrade.core.data.field_names import add_names
 from peerupgrade.core.data.rehearsal import END, FAILURES_MAX, Failure, Part, Rehearsal
 from peerupgrade.core.messages.replies import Failed, Scanned
 from peerupgrade.core.messages.requests import Scan, StoredDocument
@@ -30,7 +30,8 @@ from peerupgrade.core.model.collections import CollectionView, merged
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.collections.formats import Formats
-from peerupgrade.runtime.collections.losses import UpgradeLosses, examine_back_conversion
+from peerupgrade.runtime.collections.losses import UpgradeLosses, find_unkept
+from peerupgrade.runtime.collections.round_trips import convert, lossy_argument
 
 _PAGE_DOCUMENTS = 100
 _PART_S = 4.0
@@ -126,26 +127,27 @@ def _try_document(
 ) -> None:
     rehearsal.sampled += 1
     began_s = time.perf_counter()
-    converted = formats.convert(key, document, rehearsal.target)
+    converted = convert(formats, key, document, rehearsal.target)
     rehearsal.codec_s += time.perf_counter() - began_s
     error = converted.error
-    if not error and formats.is_newer(document.format, rehearsal.target):
-        examined = examine_back_conversion(formats, document, converted, rehearsal.target)
-        error = examined.error
-        rehearsal.converted += not error
-        add_names(rehearsal.unkept, examined.lost or ())
-    elif not error:
-        rehearsal.converted += 1
-        rehearsal.bytes_before += len(document.payload)
-        rehearsal.bytes_after += len(converted.payload)
+    is_convertible = not error or bool(converted.lost)
+    rehearsal.converted += is_convertible
+    if is_convertible and formats.is_newer(document.format, rehearsal.target):
+        # An operator may accept these with the command that begins the conversion.
+        add_names(rehearsal.unkept, converted.lost)
+        error = ""
+    elif is_convertible:
         is_reversible = formats.is_reversible(rehearsal.target, document.format)
-        if is_reversible:
-            newer = StoredDocument(rehearsal.target, 0, converted.payload)
-            error = formats.find_loss(newer, document)
-            if losses.has_new_fields(newer) or rehearsal.converted <= _UNKEPT_DOCUMENTS:
-                add_names(rehearsal.unkept, formats.find_unkept(newer, document.format))
+        rehearsal.is_reversible &= is_reversible
+        if error:
+            error += f"; to give that up, add {lossy_argument(converted.lost)} to the format"
         else:
-            rehearsal.is_reversible = False
+            rehearsal.bytes_before += len(document.payload)
+            rehearsal.bytes_after += len(converted.payload)
+            newer = StoredDocument(rehearsal.target, 0, converted.payload)
+            is_due = losses.has_new_fields(newer) or rehearsal.converted <= _UNKEPT_DOCUMENTS
+            if is_reversible and is_due:
+                add_names(rehearsal.unkept, find_unkept(formats, newer, document.format))
         if error or not is_reversible:  # a document that comes back unchanged has lost nothing
             with suppress(RecursionError, msgspec.MsgspecError):  # it cannot be examined
                 rehearsal.dropped |= losses.find(document)

@@ -6,8 +6,7 @@ usually out of reach, if it serves one at all.
 Theory of operation: the command writes an order into a set of notes in the store, and calls the
 roll. On every roll call, members with collections read those notes, so nothing is polled. The
 member that an order names marks it as taken, and later adds the result. The command then deletes
-the note. A member with an older peerupgrade never takes an order, so the next one is asked. One
-of release 0.5.0 ignores the `part` of an order, and tries the sample instead.
+the note. If a member does not take its order, the next one is asked.
 """
 
 from __future__ import annotations
@@ -112,8 +111,7 @@ async def _ask_in_turn(store: Store, members: list[str], order: _Order) -> Rehea
         if (rehearsal := await _ask(store, replace(order, member=member))) is not None:
             return rehearsal
     raise RefusedError(
-        f"{names_in_prose(members)} did not answer through the store, which needs a peerupgrade"
-        " newer than 0.4.0",
+        f"{names_in_prose(members)} did not answer through the store",
         rule=Rule.NO_CODECS,
         hint=f"run this command without --store on the machine or in the container of {members[0]};"
         " its program must call `await node.serve()`",

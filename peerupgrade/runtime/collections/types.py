@@ -1,8 +1,7 @@
 """Encodes values as msgpack so that dates, decimals, tuples and the like keep their types.
 
 msgpack has numbers of 64 bits, strings, lists, dicts and times with a time zone. Every other type
-here is an extension of it, which older releases of peerupgrade (before protocol level 3) cannot
-read.
+here is an extension of it.
 """
 
 from __future__ import annotations
@@ -20,7 +19,8 @@ from uuid import UUID
 import msgspec
 from msgspec.msgpack import Ext
 
-TYPES_LEVEL = 3  # the protocol level from which all members can read the extensions
+from peerupgrade.core.data.field_names import WHOLE
+from peerupgrade.runtime.collections.comparison import differences
 
 _Codec: TypeAlias = Callable[[Any], Any]
 # Code of the extension -> type, function that makes it plain, and its inverse.
@@ -42,13 +42,18 @@ _EXTENSIONS: dict[int, tuple[type, _Codec, _Codec]] = {
 }
 _PACKED = "peerupgrade-packed"
 _PAIRS = 109  # a dict whose keys msgpack does not have
-_INTEGERS = range(-(2**63), 2**64)  # of msgpack
+_INTEGER_MIN, _INTEGER_MAX = -(2**63), 2**64 - 1  # of msgpack
 
 
-def encode(value: Any, *, keeps_types: bool) -> bytes:
+class ChangedTypeError(TypeError):
+    """A value has a part, such as a dataclass or an `Enum`, that would come back as another."""
+
+
+def encode(value: Any, *, keeps_types: bool, is_exact: bool = False) -> bytes:
     """Encode a value as msgpack. Without `keeps_types`, dates become strings, for example.
 
     Raises:
+        ChangedTypeError: With `keeps_types` and `is_exact`, the value would not come back equal.
         TypeError, ValueError, OverflowError, msgspec.MsgspecError: msgpack cannot represent the
             value.
     """
@@ -58,9 +63,15 @@ def encode(value: Any, *, keeps_types: bool) -> bytes:
         if not keeps_types:
             raise
     else:
-        if not keeps_types or is_same(value, plain):
+        if not keeps_types or _is_same(value, plain):
             return plain
-    return msgspec.msgpack.encode(_marked(value))
+    payload = msgspec.msgpack.encode(_marked(value))
+    if is_exact and (name := next(differences(value, decode(payload)), None)) is not None:
+        raise ChangedTypeError(
+            f"{'it' if name == WHOLE else f'the field {name:.100}'} would not be read back as it"
+            " is; an Enum becomes its value, and a dataclass a dictionary"
+        )
+    return payload
 
 
 def decode(payload: bytes) -> Any:
@@ -76,7 +87,7 @@ def plain(value: Any) -> Any:
         return msgspec.to_builtins(value, builtin_types=(bytes,))
 
 
-def is_same(value: Any, payload: bytes) -> bool:
+def _is_same(value: Any, payload: bytes) -> bool:
     """Return True if decoding the payload gives back the same value."""
     try:
         decoded = decode(payload)
@@ -85,22 +96,21 @@ def is_same(value: Any, payload: bytes) -> bool:
         return False
 
 
-def encode_json(value: Any, *, keeps_types: bool) -> str:
+def encode_json(value: Any, *, is_exact: bool = False) -> str:
     """Encode a value as JSON text.
 
-    With `keeps_types`, a value that JSON would alter, such as a date, is encoded as msgpack, and
-    that is embedded in the JSON. Otherwise such a value loses its type.
+    A value that JSON would alter, such as a date, is encoded as msgpack, and that is embedded in
+    the JSON.
 
     Raises:
+        ChangedTypeError: With `is_exact`, the value would not come back equal.
         TypeError, ValueError, OverflowError, msgspec.MsgspecError: JSON cannot represent the value.
     """
-    if not keeps_types:
-        return msgspec.json.encode(value).decode()
     with suppress(TypeError):  # such as a dict whose keys are dates
         text = msgspec.json.encode(value).decode()
         if repr(decode_json(text)) == repr(value):
             return text
-    payload = encode(value, keeps_types=True)
+    payload = encode(value, keeps_types=True, is_exact=is_exact)
     return msgspec.json.encode({_PACKED: payload}).decode()  # as base64
 
 
@@ -125,7 +135,7 @@ def _marked(value: Any) -> Any:
         return [_marked(item) for item in value]
     if isinstance(value, datetime) and value.tzinfo is not None:
         return value
-    if isinstance(value, int) and value in _INTEGERS:
+    if isinstance(value, int) and _INTEGER_MIN <= value <= _INTEGER_MAX:
         return value
     for code, (kind, make_plain, _) in _EXTENSIONS.items():
         if isinstance(value, kind):

@@ -53,7 +53,7 @@ class History:
         self._model = {}  # key -> possible amounts; several only after a write without a reply
         self._backups = []
         self._jobs = Jobs(seed, self.story, is_used=Habit.QUEUES_JOBS in habits)
-        self._rare = RareFields(Random(seed))
+        self._rare = RareFields()
 
     @property
     def operations(self):
@@ -136,7 +136,7 @@ class History:
     async def _go_back(self):
         version = self._installed[-2].version
         self.story.append(f"go back to {version}")
-        await self._rare.before_rollback(*self._running[WEB], version)
+        await self._rare.write(*self._running[WEB])
         async with self._under_writes():
             scheme = await self.operations.read_scheme()
             try:
@@ -151,7 +151,6 @@ class History:
                 lambda record: not (record.downgrade or record.downgraded_from),
             )
             if str(record.acting) == version:
-                await self._rare.after_rollback(self._running[WEB][0])
                 self._installed.pop()
                 await self._jobs.hand_to_older_workers(self._node, version)
                 await self._install_current()
@@ -190,6 +189,7 @@ class History:
             await node.stop()
             return False
         self._running[name] = node, release
+        await self._rare.write(node, release)  # without a gate
         await asyncio.sleep(2 * _POLL_S)  # its writes begin before the next node is replaced
         return True
 
@@ -249,6 +249,7 @@ class History:
             blockers = report.blockers
             with suppress(UnavailableError, RefusedError):  # the report may be outdated
                 await self._decide_on_migrations(report)
+                await self._rare.accept_losses(self._node, report)
             repeated = [version for version, runs in self.effects.items() if runs > 1]
             assert not repeated, f"a migration ran again: {repeated}"
             reply = await self.operations.ports.store.call(ReadSnapshot())

@@ -20,6 +20,7 @@ from peerupgrade import ConflictError, DataError
 from peerupgrade.core.messages.requests import StoredDocument, Write
 from peerupgrade.runtime.collections import types
 from peerupgrade.runtime.collections.formats import Formats
+from peerupgrade.runtime.collections.losses import find_unkept
 
 
 class Plain:
@@ -127,11 +128,11 @@ def formats_with(encode=None, upgrade=to_cents, downgrade=to_euros):
 
 
 def encoded(encode, value):
-    return types.decode(formats_with(encode).encode(value, None, "2.0"))
+    return types.decode(formats_with(encode).encode(value, 1, 1).payload)
 
 
 def converted(downgrade, value):
-    return types.decode(formats_with(downgrade=downgrade).encode(value, None, "1.0"))
+    return types.decode(formats_with(downgrade=downgrade).encode(value, 1, 0).payload)
 
 
 @pytest.mark.parametrize("shape", PROTECTED)
@@ -194,26 +195,17 @@ async def test_a_batch_that_is_committed_again_has_the_corrected_value(cluster, 
     assert unwrap((await prices.get("k")).value) == {"amount": 700}
 
 
-async def test_each_kind_of_error_in_reading_back_is_logged_once(cluster, caplog):
-    prices = (await cluster.start("a", "1.0")).collection("prices")
-    prices.format("1.0", decode=lambda price: 1 / price["amount"])
-    for key, price in {"a": {}, "b": {}, "c": {"amount": 0}}.items():
-        assert await prices.put(key, price)
-    first, second = (text for text in caplog.messages if "cannot read it back" in text)
-    assert ("'a'" in first, "KeyError" in first, "ZeroDivisionError" in second) == (True,) * 3
-
-
-async def test_the_warning_of_a_loss_compares_the_value_as_it_was_given(cluster, caplog):
+async def test_a_loss_is_judged_by_the_value_as_it_was_given(cluster):
     prices = await mixed_prices(cluster, "dictionary")
     await prices.put("whole", {"amount": 500})
-    await prices.put("rounded", {"amount": 599})
-    assert "'whole'" not in caplog.text
-    assert "record 'rounded' of 'prices': amount changes" in caplog.text
+    with pytest.raises(DataError, match=r"'rounded' of 'prices' is not written.* change amount"):
+        await prices.put("rounded", {"amount": 599})
+    assert await prices.get("rounded") is None
 
 
 def test_upgrade_and_encode_get_a_copy_too():
     price = {"amount": 5}
-    assert types.decode(formats_with().encode(price, "1.0", "2.0")) == {"amount": 500}
+    assert types.decode(formats_with().encode(price, 0, 1).payload) == {"amount": 500}
     assert encoded(to_cents, price) == {"amount": 500}
     assert price == {"amount": 5}
 
@@ -249,8 +241,8 @@ def test_a_rehearsal_blames_only_the_field_that_is_lost():
         return note
 
     formats = formats_with(upgrade=lambda note: {**note, "colour": "red"}, downgrade=downgrade)
-    payload = formats.encode({"text": "milk", "colour": "red"}, None, "2.0")
-    assert formats.find_unkept(StoredDocument("2.0", 1, payload), "1.0") == {"colour"}
+    payload = formats.encode({"text": "milk", "colour": "red"}, 1, 1).payload
+    assert find_unkept(formats, StoredDocument("2.0", 1, payload), "1.0") == {"colour"}
 
 
 def test_a_part_that_occurs_twice_is_converted_once_in_each_place():
@@ -368,3 +360,15 @@ def test_a_value_may_contain_itself_only_if_the_conversion_resolves_that():
     cycle.append(cycle)
     with pytest.raises(DataError, match="contains itself"):
         converted(list, cycle)
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+async def test_a_batch_fails_if_an_object_has_changed_since_its_put(cluster, shape):
+    prices, (wrap, unwrap) = await mixed_prices(cluster, shape), SHAPES[shape]
+    batch, value = prices.batch(), wrap({"amount": 0})
+    for key, amount in (("a", 100), ("b", 200)):
+        unwrap(value)["amount"] = amount
+        batch.put(key, value)
+    with pytest.raises(DataError, match="record 'a' of 'prices' was changed after its put"):
+        await batch.commit()
+    assert await prices.get_many(["a", "b"]) == {}

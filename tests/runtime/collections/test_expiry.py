@@ -41,3 +41,11 @@ async def test_the_expiry_is_no_field_of_a_record(cluster):
     made = Record("k", "milk", "1.0", record.stamp)
     assert (record, astuple(record)) == (made, ("k", "milk", "1.0", record.stamp))
     assert made.expires_at is None
+
+
+async def test_an_expired_record_does_not_return_as_a_permanent_one(cluster):
+    notes, _ = await with_an_expiring_note(cluster)
+    await cluster.advance(seconds=61)
+    with pytest.raises(ConflictError, match="no expiry to keep"):
+        await notes.put("k", "tea", keep_ttl=True)
+    assert await notes.get("k") is None

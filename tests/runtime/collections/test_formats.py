@@ -6,6 +6,8 @@ from peerupgrade.core.messages.requests import StoredDocument
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.errors import ConfigError, DataError
 from peerupgrade.runtime.collections.formats import Formats
+from peerupgrade.runtime.collections.losses import find_unkept
+from peerupgrade.runtime.collections.round_trips import checked_payload, convert
 
 
 def three():
@@ -23,7 +25,7 @@ def three():
 
 
 def stored(formats, value, given, wanted):
-    return StoredDocument(wanted, 1, formats.encode(value, given, wanted))
+    return StoredDocument(wanted, 1, checked_payload(formats, "k", value, given, wanted).payload)
 
 
 @pytest.mark.parametrize("wanted", ["1.0", "2.0", "3.0"])
@@ -31,9 +33,9 @@ def stored(formats, value, given, wanted):
 def test_every_format_is_written_from_every_other_and_read_as_the_newest(wanted, given, value):
     formats = three()
     record = stored(formats, value, given, wanted)
-    assert formats.decode(record) == ("x",)
-    done = formats.convert("k", record, "3.0")
-    assert (done.error, formats.decode(StoredDocument("3.0", 1, done.payload))) == ("", ("x",))
+    assert formats.read(record) == ("x",)
+    done = convert(formats, "k", record, "3.0")
+    assert (done.error, formats.read(StoredDocument("3.0", 1, done.payload))) == ("", ("x",))
 
 
 def test_the_format_of_an_operating_version():
@@ -46,13 +48,13 @@ def test_failures_are_reported_and_not_raised():
     formats = Formats("notes")
     formats.register("1.0", None, None, None, None)
     formats.register("2.0", None, None, lambda text: text.upper(), None)
-    done = formats.convert("k", stored(formats, 5, "1.0", "1.0"), "2.0")
+    done = convert(formats, "k", stored(formats, 5, "1.0", "1.0"), "2.0")
     assert (done.key, done.stamp, done.payload) == ("k", 1, b"")
     assert done.error == "AttributeError: 'int' object has no attribute 'upper'"
     assert (
-        "not valid msgpack" in formats.convert("k", StoredDocument("1.0", 1, b"\xc1"), "2.0").error
+        "not valid msgpack" in convert(formats, "k", StoredDocument("1.0", 1, b"\xc1"), "2.0").error
     )
-    unknown = formats.convert("k", StoredDocument("0.5", 1, b""), "2.0").error
+    unknown = convert(formats, "k", StoredDocument("0.5", 1, b""), "2.0").error
     assert "format 0.5 of 'notes' is not registered; known formats: 1.0, 2.0" in unknown
 
 
@@ -75,4 +77,4 @@ def test_fields_that_an_older_format_does_not_keep():
         lambda note: note["text"],
     )
     newer = stored(formats, {"text": "milk", "done": False, "size": 0}, None, "2.0")
-    assert formats.find_unkept(newer, "1.0") == {"done", "size"}
+    assert find_unkept(formats, newer, "1.0") == {"done", "size"}

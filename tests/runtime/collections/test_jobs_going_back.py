@@ -12,11 +12,10 @@ from peerupgrade.api.routes import HANDLERS, Handlers
 from peerupgrade.api.structs.base import NoParameters
 from peerupgrade.api.structs.requests import PlanDowngrade
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.core.raising.downgrade import RequestDowngrade, obstacles
+from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.integrations.backlog import VERSION, Backlog
 from peerupgrade.runtime.operators import job_counts
 from tests.runtime.collections.conftest import Cluster
-from tests.support.values import replace
 
 pytestmark = pytest.mark.asyncio
 
@@ -139,19 +138,12 @@ async def test_a_migration_beside_a_drain_still_forbids_it(shop):
 
 
 async def test_a_drain_of_an_older_release_is_known_only_by_its_announcement(shop):
-    await shop.install("2.0", also=migration("2.0", "drain-jobs"))  # as 0.4.0 has recorded it
+    await shop.install("2.0", also=migration("2.0", "drain-jobs"))  # a wait without its mark
     assert await shop.rules() == ["step_has_run"]
     await shop.install("3.0")
     assert await shop.rules() == ["step_has_run"]
     await shop.install("3.0", "2.0")
     assert await shop.rules() == []
-
-
-async def test_the_plan_knows_that_an_older_master_would_refuse(shop):
-    await shop.install("2.0", "2.0")
-    snapshot = (await shop.node.operations.report()).snapshot
-    older = replace(snapshot, members={"a": replace(snapshot.members["a"], backlogs=None)})
-    assert [one.rule for one in obstacles(older, V1)] == ["older_release"]
 
 
 async def test_jobs_are_counted_without_any_member_but_other_records_never(shop):

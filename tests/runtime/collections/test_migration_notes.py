@@ -7,6 +7,7 @@ import pytest_asyncio
 
 from peerupgrade.core.model.migration_notes import Migration
 from peerupgrade.core.raising.migration_orders import MigrationOrder
+from peerupgrade.core.reasons.migration_reasons import missed_warning
 from peerupgrade.runtime.node import internals_of
 from tests.runtime.collections.conftest import Cluster
 from tests.support.backups import back_up
@@ -157,3 +158,44 @@ async def test_after_a_restore_only_an_integration_runs_again_by_itself(shop, na
         await run_late(node, name)
     await until(lambda: shop.runs == [name, name])
     await shop.data_is("2.0")
+
+
+@pytest.mark.parametrize("returns", [True, False])
+async def test_the_raise_waits_for_the_before_hook_of_a_stopped_program(shop, returns):
+    def worker(node):
+        node.before("2.0", name="prepare")(lambda context: shop.runs.append(context.name))
+
+    async def is_noted():
+        return bool((await shop.record()).before_notes)
+
+    web = await shop.deploy("web", "2.0")
+    await shop.start("worker", "2.0", worker, on_stop="leave")
+    await shop.until(is_noted, 20)
+    await shop.stop("worker")
+    await shop.stop("old")
+    await shop.shows("before_step", "2.0 prepare")
+    assert not web.is_active("2.0")
+    if returns:
+        await shop.start("worker", "2.0", worker)
+    else:
+        skip = MigrationOrder(Migration(web.scheme.parse("2.0"), "prepare"), True, "ann")
+        await web.operations.run_command(skip)
+    await shop.data_is("2.0")
+    assert (shop.runs, (await shop.record()).before_notes) == (["prepare"] * returns, ())
+
+
+async def test_a_before_hook_that_has_missed_its_raise_is_shown_until_it_is_skipped(shop):
+    web = await shop.deploy("web", "2.0")
+    await shop.stop("old")
+    await shop.data_is("2.0")
+    web.before("2.0", name="prepare")(print)
+    await shop.until(lambda: missed(web), 20)
+    (late,) = await web.operations.missed_migrations(await web.operations.report())
+    assert missed_warning(late)[1:] == (
+        "the hook 'prepare' for 2.0 has not run, because its upgrade was completed without it",
+        "do its work by hand, then: peerupgrade data skip-migration 2.0 prepare",
+    )
+    await web.operations.run_command(
+        MigrationOrder(Migration(late.version, "prepare"), True, "ann")
+    )
+    assert await missed(web) == []

@@ -137,8 +137,8 @@ async def test_a_record_that_fails_is_named_and_so_is_the_exit_code(cluster, reh
 @pytest.mark.parametrize(
     ("downgrade", "why"),
     [
-        (lambda note: note["text"].upper(), "rent value than the original"),
-        (lambda note: note["title"], "the downgrade failed: KeyError: 'title'"),
+        (lambda note: note["text"].upper(), "it would lose or change (the value)"),
+        (lambda note: note["title"], "back for a comparison: KeyError: 'title'"),
     ],
 )
 async def test_the_downgrade_is_rehearsed_too(cluster, rehearse, downgrade, why):
@@ -249,7 +249,7 @@ async def test_a_node_without_an_api_rehearses_through_the_store(cluster, rehear
     code, out, err = await rehearse_elsewhere("--json")
     assert code == ExitCode.OK, err
     (notes,) = json.loads(out)["collections"]
-    assert (notes["converted"], notes["unkept"], notes["way_back"]) == (1, ["words"], True)
+    assert (notes["converted"], notes["unkept"], notes["reversible"]) == (1, ["words"], True)
     await old.collection("notes").put("odd", 7)
     code, out, _ = await rehearse_elsewhere()
     assert (code, "notes/odd, in format 1.0" in out) == (ExitCode.NOT_SETTLED, True)
