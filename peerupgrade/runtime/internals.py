@@ -1,9 +1,8 @@
 """What the other parts of this package may do with a node, beyond what its program may do.
 
-The public methods of `Node` are for the author of a program. The agent, the temporary node of a
-command and the deprecated methods need more: they feed inputs to the node's decision logic, and
-change the node's role. They all do so through `Internals`, and use no other private attribute of
-the node.
+The public methods of `Node` are for the author of a program. The agent and the temporary node of a
+command need more: they feed inputs to the node's decision logic, and change the node's role. Both
+do so through `Internals`, and use no other private attribute of the node.
 """
 
 from __future__ import annotations
@@ -67,6 +66,14 @@ class Internals:
     def membership(self) -> Membership:
         """What the started node knows about itself and its cluster."""
         return self.connected.core.membership
+
+    @property
+    def lacks_answers(self) -> bool:
+        """True while a gate with a migration has no answer, so that a worker should begin no job.
+
+        A client repeats a request that has failed, but most queues would lose such a job.
+        """
+        return self.process.gate_state().lacks_answers(self.process.lifetime.guards.now_s())
 
     def expect_reported_startup(self) -> None:
         """Do the same as `Node.expect_startup`, and promise to report a successful startup."""

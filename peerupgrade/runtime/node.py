@@ -15,7 +15,6 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
-from peerupgrade.adapters.compat.node import OldNode, old_arguments
 from peerupgrade.base.wording.secrecy import keep_secret
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.notifications import USUAL_EVENTS
@@ -31,6 +30,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.peers.peer import Peer
 from peerupgrade.core.raising.startup import Sign
 from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.collections.authors import authorship
 from peerupgrade.runtime.collections.collection import Collection
 from peerupgrade.runtime.internals import Internals
 from peerupgrade.runtime.life.data_access import data_access
@@ -70,7 +70,7 @@ _OnNotification = TypeVar("_OnNotification", bound=OnNotification)
 _RunStep = TypeVar("_RunStep", bound=RunStep)
 
 
-class Node(OldNode):
+class Node:
     """One member of a cluster, embedded in a Python program.
 
     Use it as an asynchronous context manager, or call `start` and `stop`. It can be started again
@@ -279,25 +279,34 @@ class Node(OldNode):
         """Check whether this node may write and send what `version` introduced.
 
         The answer does not change during a request or job that is marked with `guard`. A node that
-        has had to stop serving keeps its last answer.
+        has lost its store keeps its last answers, except that it does not call a gate closed once
+        the migration of that version may have begun.
 
         Args:
             version: The release that introduced the new behaviour.
             provisional: Pass True if the new behaviour stores nothing, so that it can be taken
                 back. It is then also active during the probation: an optional trial period before
                 the acting version rises.
-            fallback: The answer of an ephemeral node that has started while the store is down, and
-                does not know the acting version yet.
+            fallback: The answer of a node that has started, but does not know the acting version
+                yet, as when the store is down. It suits only a gate whose two answers are always
+                safe, and so none that guards a write.
 
         Raises:
             VersionError: The version cannot be read.
-            UnavailableError: The answer is not known, and there is no fallback.
+            UnansweredGateError: The node does not know the answer now.
+            UnavailableError: The node was not started in this process.
         """
         gates = self._process.lifetime.guards.gates()
-        if gates is not None and not provisional:
-            return gates[version]
+        # The answers to a master job are noted, so it does not get them from the cache.
+        if gates is not None and not provisional and authorship.get() is None:
+            try:
+                return gates[version]
+            except KeyError:  # the answer has expired
+                pass
         wanted = self.scheme.parse(version)
-        return self._gatekeeper.is_active(wanted, provisional=provisional, fallback=fallback)
+        is_open = self._gatekeeper.is_active(wanted, provisional=provisional, fallback=fallback)
+        self._application.master_jobs.note_gate(wanted, is_open=is_open)
+        return is_open
 
     def guard(self, name: str = "") -> Guard:
         """Mark a request or job as one operation, and yield the version that it uses throughout.
@@ -476,6 +485,7 @@ class Node(OldNode):
             ):
                 waiting = connected.conditions.wait_record(wanted, reached, goal, timeout_s)
                 await connected.inside(waiting)
+            self._application.master_jobs.note_gate(wanted, is_open=True)
         finally:
             if is_in_startup:
                 startup.wait_ended(connected.ports.clock.now_s(), has_waited=must_wait)
@@ -498,8 +508,7 @@ class Node(OldNode):
         Args:
             name: The name, which is the same on all nodes.
             plain: Write and read dates, decimals and UUIDs as strings, and tuples and sets as
-                lists, as older releases of peerupgrade (before protocol level 3) did. Once any call
-                has passed True, this applies to the collection for good.
+                lists. Once any call has passed True, this applies to the collection for good.
 
         Raises:
             ConfigError: The name cannot be used.
@@ -538,15 +547,15 @@ class Node(OldNode):
         The job begins after the application's startup. It is cancelled before another node can
         begin it, and before this node is drained, set away or stopped. If it fails, that is logged,
         and it runs again after a pause, or on another node. If it returns, it runs again after the
-        next election.
+        next election, or when the node switches to a newer version.
 
-        A process that is frozen or blocks its event loop cannot cancel the job in time. `epoch` is
-        higher on each new node, so a database can use it to refuse the writes of an earlier one.
+        A process that is frozen or blocks its event loop cannot cancel the job in time. Collections
+        refuse its writes then. `epoch` is higher on each new node, so a database can do the same.
 
         Args:
             job: The decorated function.
             name: The name by which the cluster knows the job. The default is the name of the
-                function, with its class. Give a renamed function its former name, or both may run.
+                function, with its class. Jobs with the same name are one job.
 
         Raises:
             ConfigError: The job is not an `async def` with one argument, or its name is taken.
@@ -597,7 +606,6 @@ class Node(OldNode):
     def _hook_added(self, hook: HookState) -> None:
         self._process.lifetime.hook_registered(hook)
 
-    @old_arguments(look="is_done")
     def on_turn(
         self, step: StepName, *, is_done: IsStepDone | None = None
     ) -> Callable[[_RunStep], _RunStep]:

@@ -2,10 +2,8 @@
 
 import asyncio
 import signal
-import sqlite3
 import sys
 import threading
-from contextlib import closing
 
 import pytest
 
@@ -69,7 +67,7 @@ async def test_a_converter_that_exits_only_parks_its_record(cluster):
         node.collection("notes").format("2.0", upgrade=sys.exit, downgrade=str)
 
     node = await cluster.start("a", "1.0", release)
-    await node.collection("notes").put("a", "milk")
+    await node.collection("notes").put("a", "milk", format="1.0")
     node.installed_changed("2.0")
     await cluster.advance(seconds=30)
     assert "SystemExit" in str((await node.operations.report()).blockers)
@@ -100,16 +98,6 @@ async def test_a_plain_hook_runs_in_a_thread_and_saves_from_there(cluster):
 
     await raised(cluster, release)
     assert seen == [(False, None), (False, 2)]
-
-
-async def test_plain_hooks_that_were_written_for_the_event_loop_still_work(cluster, caplog):
-    def release(node):
-        node.before("2.0", name="a")(lambda _: database.execute("create table a (b)") and None)
-        node.migration("2.0", name="b")(lambda _: asyncio.get_running_loop().call_soon(int))
-
-    with closing(sqlite3.connect(":memory:")) as database:
-        await raised(cluster, release)
-    assert caplog.text.count("does not work in a thread") == 1  # sqlite3 has the test's thread
 
 
 @pytest.mark.asyncio
@@ -172,3 +160,10 @@ async def test_a_plain_hook_has_the_thread_of_its_test_and_can_use_the_node(clus
 
     await raised(cluster, release)
     assert threads == [threading.current_thread()]
+
+
+@pytest.mark.asyncio
+async def test_the_error_of_a_plain_hook_says_that_it_has_run_in_a_thread():
+    with pytest.raises(RuntimeError) as failure:
+        await HookThread().call(lambda _: asyncio.get_running_loop(), None)
+    assert "declare it with `async def`" in failure.value.__notes__[0]

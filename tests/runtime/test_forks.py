@@ -125,7 +125,8 @@ async def test_a_guard_in_a_child_holds_back_the_confirmation(make, child, is_ki
 async def test_a_child_follows_maintenance_and_restarts(make, child, is_early):
     node = make()
     if is_early:
-        assert not await child(gate)
+        with pytest.raises(UnavailableError, match="does not run in this process"):
+            await child(gate)
     for _ in range(2):
         async with node:
             assert await child(guarded_gate)

@@ -33,7 +33,7 @@ def test_an_operation_does_not_begin_if_the_node_switches_in_another_thread_mean
 
     def switch_now():
         guards.steady = None
-        assert guards.are_drained(None), "so the node confirms its switch"
+        assert guards.have_finished(None), "so the node confirms its switch"
         return 0.0
 
     guards.now_s = switch_now

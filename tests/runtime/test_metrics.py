@@ -62,7 +62,7 @@ async def test_scrapes_cost_no_call_to_the_store_and_tell_when_it_is_away(tmp_pa
         _node("b", tmp_path, server) as other,
     ):
         urls = [await master.serve(), await other.serve()]
-        counted = 'peerupgrade_members{membership="serving",standing="serving"} 2.0'
+        counted = 'peerupgrade_members{membership="serving"} 2.0'
         await _until_scraped(session, urls[0], counted)
         before = await _scripts_called(client)
         for _ in range(_SCRAPES):

@@ -26,13 +26,13 @@ async def _connections(url):
         return len(await client.client_list())
 
 
-def test_a_node_that_was_never_started_says_so(caplog):
+def test_a_node_that_was_never_started_says_so():
     """In a WSGI server or a management command, for example."""
     node = peerupgrade.Node(peerupgrade.Settings(name="a", installed="2.0"))
     notes = node.collection("notes")
     notes.format("1.0")
-    assert [node.is_active("1.0") for _ in range(2)] == [False, False]
-    assert caplog.text.count("node a was not started in this process, so `is_active` is") == 1
+    with pytest.raises(peerupgrade.UnavailableError, match="does not run in this process"):
+        node.is_active("1.0")
     for request in (notes.put("monday", 1), notes.get("monday")):
         with pytest.raises(peerupgrade.UnavailableError, match="was not started: await node"):
             asyncio.run(request)

@@ -11,7 +11,7 @@ from peerupgrade.runtime.node import internals_of
 
 def formats(node, note):
     node.collection("notes").format("1.0")
-    node.collection("notes").format("2.0", upgrade=note, downgrade=str)
+    node.collection("notes").format("2.0", upgrade=note)
 
 
 REGISTER = {

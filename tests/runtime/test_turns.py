@@ -1,6 +1,7 @@
 """What is done on a node in its turn, and what can be seen of it afterwards."""
 
 import asyncio
+import pickle
 
 import pytest
 
@@ -125,3 +126,15 @@ async def test_only_steps_of_a_turn_can_be_registered_and_each_once(step):
     steps.register("drain", lambda _: None, None)
     with pytest.raises(ConfigError, match="already"):
         steps.register("drain", lambda _: None, None)
+
+
+async def test_a_step_can_send_its_context_to_another_process():
+    """Process pools and job queues pickle their arguments."""
+    context = TurnContext("restart", "2.0", "1.0", 1, task="reboot")
+
+    def send(given):
+        received = pickle.loads(pickle.dumps(given))
+        received.report_wait("nobody receives this")
+        assert received == context
+
+    await with_timeout(send, "restart", 120)(context)

@@ -1,4 +1,4 @@
-"""A program that passes strict type checkers with release 0.4.0, so it must go on passing.
+"""A program that passes strict type checkers with release 0.6.0, so it must go on passing.
 
 It uses whatever a more precise annotation could refuse. Two things are left out, because pyright
 reports them for every generic class: `Generic[T]` before `Collection` in a list of bases, and, in

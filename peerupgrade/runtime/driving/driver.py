@@ -110,9 +110,7 @@ class Driver:
         self.runner = ApplicationRunner(
             application, ports.store, self.feed, self.tasks, guards, lease_s=lease_s
         )
-        self._jobs = MasterJobRunner(
-            lambda: application.master_jobs, self.feed, stop_timeout_s, self._is_upgrading
-        )
+        self._jobs = MasterJobRunner(lambda: application.master_jobs, self.feed, stop_timeout_s)
         self._raises = RaiseLog(ports.store, self.spawn)
         self._steps = StepTimes()
         self._application = application
@@ -179,11 +177,6 @@ class Driver:
     def receive_packet(self, packet: Packet, _source: str) -> None:
         """Give the node's decision logic a gossip packet."""
         self.feed(inputs.PacketReceived(packet))
-
-    def _is_upgrading(self) -> bool:
-        membership = self._core.membership
-        operating = membership.operating
-        return operating is not None and operating < membership.config.installed
 
     def _fail(self, error: BaseException) -> None:
         """Stop the node because of an error."""

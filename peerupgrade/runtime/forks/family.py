@@ -61,7 +61,7 @@ class Children:
             short = replace(gate_state, reason=gate_state.reason[:_REASON_CHARS_MAX])
             self.file.write(_GATE_STATE, msgpack.encode(short))
 
-    def are_drained(self, keep: Behaviour | None) -> bool:
+    def have_finished(self, keep: Behaviour | None) -> bool:
         """Return True if no child runs an operation with a behaviour other than `keep`."""
         if self.file.is_free(_BEHAVIOURS, 0):
             return True
@@ -118,7 +118,8 @@ class Parent:
                 return known
         if self._known == NOT_STARTED:
             return NOT_STARTED
-        return self._known.ended("it ran in the parent of this process, which has ended")
+        reason = "it ran in the parent of this process, which has ended"
+        return self._known.ended(reason, is_lost=True)
 
     def wait_returned(self) -> None:
         """Block briefly while the parent's node expects to be admitted again."""

@@ -14,9 +14,7 @@ from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import DataRequest, Origin
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.peers.peer import Peer
-from peerupgrade.runtime.collections.types import TYPES_LEVEL
 from peerupgrade.runtime.forks.family import Children
-from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.mode import NodeProcess
 from peerupgrade.runtime.life.peer_watch import read_peers
 from peerupgrade.runtime.program.gate_state import GateState
@@ -86,11 +84,6 @@ class Clustered:
         if is_alive and (writer := _writer_in_switch(membership)):
             return writer
         return (origin, behaviour.version) if is_alive and behaviour and origin else None
-
-    def keeps_types(self, connected: ConnectedNode | None) -> bool:
-        """Return True once the cluster has reached the protocol level for types."""
-        record = connected.core.membership.record if connected is not None else None
-        return record is not None and record.level >= TYPES_LEVEL
 
     def run_sync(self, process: NodeProcess, work: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine in the node's event loop."""

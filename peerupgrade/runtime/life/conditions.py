@@ -32,7 +32,7 @@ from peerupgrade.core.refusals import (
     other_store_error,
     refusal_error,
     version_message,
-    with_way_back,
+    with_rollback_hint,
 )
 from peerupgrade.errors import PeerUpgradeError, RefusedError, UnavailableError
 from peerupgrade.runtime.driving.driver import Driver, Ports
@@ -238,7 +238,7 @@ class NodeConditions:
                         " `downgrade start` instead of `rollback` if another tool deploys members"
                         " that are not ephemeral)"
                     )
-                    error = with_way_back(error, way_back)
+                    error = with_rollback_hint(error, way_back)
                 trouble = f"does not serve: {error}"
             elif membership.store_failure and (config.ephemeral or membership.is_unconfirmed):
                 trouble = f"serves without its store: {membership.store_failure}"
@@ -322,7 +322,7 @@ class NodeConditions:
         has been sent yet.
         """
         membership = self._core.membership
-        if gate_state_of(membership).may_be_returning(self._ports.clock.now_s()):
+        if gate_state_of(membership, {}).may_be_returning(self._ports.clock.now_s()):
             await self.wait_returned()
         is_ephemeral = membership.config.ephemeral
 
@@ -390,6 +390,10 @@ class NodeConditions:
         if membership.config.ephemeral and refusal and is_barred_from_serving(membership):
             return self._refusal_error(refusal)
         return self._error()
+
+    async def wait_for(self, reached: Callable[[], bool]) -> None:
+        """Wait for a condition on the node's state, or raise the error that ends the node first."""
+        await self._until(reached)
 
     async def _until(self, reached: Callable[[], bool]) -> None:
         error = await self._error_before(reached)

@@ -10,8 +10,9 @@ from peerupgrade.core.membership.serving import (
     needs_only_store,
 )
 from peerupgrade.core.messages.replies import Reply
-from peerupgrade.core.messages.requests import DataRequest, Origin
+from peerupgrade.core.messages.requests import Author, DataRequest, Origin
 from peerupgrade.core.model.versions import Version
+from peerupgrade.runtime.collections.authors import current_author
 from peerupgrade.runtime.collections.collection import Access
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.process import Process
@@ -26,9 +27,6 @@ def data_access(declared: Declaration, process: Process) -> Access:
 
     def current_writer() -> tuple[Origin, Version] | None:
         return declared.mode.writer(process)
-
-    def keeps_types() -> bool:
-        return declared.mode.keeps_types(process.lifetime.connected)
 
     async def catch_up(refused: Origin | None, reason: str) -> bool:
         connected = process.connected()
@@ -46,18 +44,23 @@ def data_access(declared: Declaration, process: Process) -> Access:
     def asks_version() -> None:
         declared.startup.has_asked = True
 
+    def author(collection: str) -> Author | None:
+        # A queue takes the job of a replaced sender all the same, so its record must be written.
+        found = current_author(declared.application)
+        return None if found is None or collection in declared.application.backlogs else found
+
     latency = declared.application.latency
     return Access(
         call,
         current_writer,
         latency,
         declared.parse,
-        keeps_types,
         catch_up,
         obstacle,
         registered,
         partial(_is_outage, process),
         asks_version,
+        author,
     )
 
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from peerupgrade import __version__
 from peerupgrade.adapters.addresses import loopback_id, resolve
+from peerupgrade.adapters.migrations.missing_fields import with_missing_fields
 from peerupgrade.adapters.ports import Transport
 from peerupgrade.adapters.redis.url import place_of
 from peerupgrade.api.listener import Listener
@@ -196,7 +197,6 @@ class Declaration:
             collections=callbacks.collections,
             reversible=callbacks.reversible,
             backlogs=callbacks.backlogs,
-            takes_job_locks=True,
             steps=callbacks.steps,
             installs=callbacks.installs,
             installs_by_hand=not callbacks.installs,
@@ -226,6 +226,7 @@ class Declaration:
             supervision=Supervision(healthy_after_s=0.0) if has_startup else role.supervision,
             checks=callbacks.checks,
             gossiping=gossiping,
+            complete_record=with_missing_fields,
         )
 
     async def _gossip_config(self, transport: Transport | None) -> GossipConfig | None:
@@ -252,7 +253,7 @@ def _config(settings: Settings, scheme: Scheme) -> NodeConfig:
         bootstrap_expect=settings.bootstrap_expect,
         partitions=settings.partitions,
         quarantine_s=settings.quarantine_s,
-        bake_ms=round(settings.bake_s * 1000),
+        bake_ms=round((settings.bake_s or 0) * 1000),
         linger_ms=round(linger_s * 1000),
         ephemeral=settings.ephemeral,
         observes=settings.observer,

@@ -14,7 +14,7 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import JOINS_MS, verify_blockers
 from peerupgrade.core.raising.downgrade import conversion_advice, obstacles
-from peerupgrade.core.refusals import VERSION_RULES, may_be_foreign, with_way_back
+from peerupgrade.core.refusals import VERSION_RULES, may_be_foreign, with_rollback_hint
 from peerupgrade.core.rollout.members import takes_part
 from peerupgrade.errors import RefusedError, UnavailableError
 from peerupgrade.settings import Settings
@@ -103,7 +103,7 @@ def late_rollback(
         way_back = f"to return to this release, {advice} (without that, it is unsafe: {evidence})"
     elif evidence:
         way_back = f"`{command}` would admit this release, but is refused as unsafe: {evidence}"
-    return with_way_back(error, way_back)
+    return with_rollback_hint(error, way_back)
 
 
 def start_over_hint(rule: str, settings: Settings) -> str:

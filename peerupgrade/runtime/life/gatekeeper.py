@@ -5,8 +5,6 @@ While a node serves normally, the caches of `program/guards.py` give the same re
 
 from __future__ import annotations
 
-import logging
-
 from peerupgrade.adapters.threads import (
     in_thread,
     running_loop,
@@ -15,22 +13,24 @@ from peerupgrade.core.membership.serving import (
     UNKNOWN,
 )
 from peerupgrade.core.model.versions import Behaviour, Version
-from peerupgrade.errors import SuspendedError, UnavailableError
+from peerupgrade.errors import SuspendedError, UnansweredGateError, UnavailableError
 from peerupgrade.runtime.forks.family import Parent
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
-from peerupgrade.runtime.life.lifetime import Lifetime
 from peerupgrade.runtime.life.process import Process
-from peerupgrade.runtime.life.states import State
-from peerupgrade.runtime.program.gate_state import NOT_STARTED, STOPPING, GateState
+from peerupgrade.runtime.program.gate_state import NOT_STARTED, GateState
 from peerupgrade.runtime.program.guards import (
     Guards,
     Operation,
 )
-
-_log = logging.getLogger("peerupgrade")
+from peerupgrade.runtime.program.switches import switching_to
 
 _IF_NOT_STARTED = "start it first; or, in tests, call peerupgrade.testing.stand_alone(node)"
+_IF_ONLY_IMPORTED = (
+    "call node.start_in_thread() before the first gate, and in a script set observer, as with"
+    " PEERUPGRADE_OBSERVER=true; in tests, set standalone or call"
+    " peerupgrade.testing.stand_alone(node)"
+)
 
 
 class Gatekeeper:
@@ -38,7 +38,6 @@ class Gatekeeper:
 
     def __init__(self, declared: Declaration, process: Process) -> None:
         self._declared, self._process = declared, process
-        self._warned_in: Lifetime | None = None
 
     def gate_state(self) -> GateState:
         """Return the gate state by which gates answer."""
@@ -51,50 +50,61 @@ class Gatekeeper:
         return self.gate_state().behaviour(self._process.lifetime.guards.now_s())
 
     def is_active(self, wanted: Version, *, provisional: bool, fallback: bool | None) -> bool:
-        """Answer a gate."""
-        behaviour = self._process.lifetime.guards.current
+        """Answer a gate, or raise `UnavailableError` if any answer would be a guess."""
+        guards, gate_state = self._process.lifetime.guards, None
+        behaviour = guards.current
         if behaviour is None:
             gate_state = self.gate_state()
-            behaviour = (
-                gate_state.behaviour(self._process.lifetime.guards.now_s()) or gate_state.last
-            )
-            if not gate_state.is_running and gate_state.reason != STOPPING:
-                self._warn_of_fixed_answers(gate_state)
-        if behaviour is None or behaviour == UNKNOWN:
-            return self._declared.settings.ephemeral and self._answer_unknown(wanted, fallback)
-        newest = behaviour.provisional if provisional else None
-        return (newest or behaviour.version) >= wanted
-
-    def _answer_unknown(self, wanted: Version, fallback: bool | None) -> bool:
-        """Answer a gate of an ephemeral node that does not know the acting version."""
+            behaviour = gate_state.behaviour(guards.now_s()) or gate_state.last
+        is_known = behaviour is not None and behaviour != UNKNOWN
+        if behaviour is not None and is_known:
+            newest = behaviour.provisional if provisional else None
+            if (newest or behaviour.version) >= wanted:
+                return True
+            # A provisional gate stores nothing, so no migration can make its answer wrong.
+            gate_state = gate_state or self._process.gate_state()
+            if provisional or gate_state.may_stay_closed(wanted, guards.now_s()):
+                return False
         config = self._declared.config
         if wanted <= config.lowest or wanted > config.installed:
             return wanted <= config.lowest
-        if fallback is not None:
-            return fallback
-        raise UnavailableError(
-            f"this node has not joined its cluster yet, so it does not know whether {wanted} is"
-            " active",
-            hint=f"start it and its store, or write is_active({wanted.text!r}, fallback=False)",
-        )
+        # The node gets its answers only once its `on_acting` callbacks have succeeded, so they must
+        # not fail for lack of one.
+        if (version := self._version_of_callback()) is not None:  # mutant: gate in callback
+            return version >= wanted
+        if is_known:
+            raise self._unanswered(wanted, "has lost contact with its cluster")
+        return self._answer_unknown(wanted, fallback)
 
-    def _warn_of_fixed_answers(self, gate_state: GateState) -> None:
-        lifetime, name = self._process.lifetime, self._declared.settings.name
-        if lifetime is self._warned_in or lifetime.state not in (State.NEW, State.FAILED):
-            return
-        self._warned_in = lifetime
-        if gate_state == NOT_STARTED:
-            _log.warning(
-                "node %s was not started in this process, so `is_active` is False whatever the"
-                " cluster acts at: start the node first, or run an agent beside the program",
-                name,
+    def _version_of_callback(self) -> Version | None:
+        """Return the version of the running switch, if the caller is one of its callbacks."""
+        version, connected = switching_to.get(), self._process.lifetime.connected
+        # A task that a callback has started inherits the variable, and may outlive the switch.
+        is_running = connected and connected.core.membership.switch.switching == version
+        return version if is_running else None
+
+    def _answer_unknown(self, wanted: Version, fallback: bool | None) -> bool:
+        """Answer a gate of a node that has never known the acting version."""
+        if not self._process.is_running:
+            raise UnavailableError(
+                f"the node does not run in this process, so it does not know whether {wanted} is"
+                " active",
+                hint=_IF_ONLY_IMPORTED,
             )
-        else:
-            _log.warning(
-                "Node %s no longer follows its cluster, because %s. `is_active` keeps its last"
-                " answers here, so restart this process.",
-                *(name, gate_state.reason),
-            )
+        if fallback is None:
+            raise self._unanswered(wanted, "has not joined its cluster yet")
+        return fallback
+
+    def _unanswered(self, wanted: Version, why: str) -> UnansweredGateError:
+        self._process.lifetime.guards.note_missing_answer()
+        gate_state, hint = self._process.gate_state(), "try again when it has joined its cluster"
+        if not gate_state.is_running and gate_state.last is not None:
+            why, hint = f"no longer runs ({gate_state.reason})", "start it again"
+        return UnansweredGateError(
+            f"node {self._declared.settings.name!r} {why}, so it does not know whether {wanted} is"
+            " active",
+            hint=hint,
+        )
 
     async def wait_returned(self) -> None:
         """Wait briefly if the node is about to be admitted again, as after a frozen process."""

@@ -7,7 +7,7 @@ later. The decorators of `contextlib` would have ended the operation by then.
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncGenerator, Callable, Generator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterator
 from functools import wraps
 from typing import Any, TypeVar, cast
 
@@ -30,6 +30,11 @@ class Guard:
 
     def __init__(self, gatekeeper: Gatekeeper, name: str, *, awaits: bool = False) -> None:
         self._gatekeeper, self._name, self._awaits = gatekeeper, name, awaits
+
+    @property
+    def operation(self) -> Operation:
+        """The operation of a block that has been entered."""
+        return self._begun[1]
 
     def __enter__(self) -> str:
         if (begun := self._gatekeeper.begin_if_steady(self._name)) is None:
@@ -142,6 +147,48 @@ class Guard:
                             step, sent = inner.athrow, error
 
         return guarded
+
+
+class _Stream:
+    """Continues the caller's operation while a server reads the body of its response.
+
+    A guarded generator would not do, because its operation begins only with its first step, and the
+    node may switch before that. This one ends with the body, or when that is closed or dropped.
+    """
+
+    def __init__(self, guard: Guard, chunks: Any) -> None:
+        self._guard, self._chunks, self._context = guard, chunks, _Context()
+        with self._context:
+            guard.__enter__()
+
+    def close(self) -> None:
+        """End the operation. The response closes the original body itself."""
+        with self._context:
+            self._guard.__exit__()
+
+
+class GuardedStream(_Stream, Iterator[Any]):
+    """The chunks of an iterator, which are produced inside the operation that has made it."""
+
+    def __next__(self) -> Any:
+        try:
+            with self._context:
+                return next(self._chunks)
+        except BaseException:
+            self.close()
+            raise
+
+
+class GuardedAsyncStream(_Stream, AsyncIterator[Any]):
+    """The same as `GuardedStream`, for an asynchronous iterator."""
+
+    async def __anext__(self) -> Any:
+        try:
+            with self._context:
+                return await anext(self._chunks)
+        except BaseException:
+            self.close()
+            raise
 
 
 def _is_unbegun(generator: Generator[Any, Any, Any], function: Callable[..., Any]) -> bool:

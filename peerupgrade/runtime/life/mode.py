@@ -88,8 +88,5 @@ class Mode(Protocol):
     def writer(self, process: NodeProcess) -> tuple[Origin, Version] | None:
         """Return what `Access.current_writer` describes."""
 
-    def keeps_types(self, connected: ConnectedNode | None) -> bool:
-        """Return True if every reader understands values with types such as dates."""
-
     def run_sync(self, process: NodeProcess, work: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine as `Node.run_sync` describes."""

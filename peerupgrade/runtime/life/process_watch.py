@@ -116,7 +116,7 @@ class ProcessWatch:
 
     def _report(self) -> ProcessReport:
         told, now_s = self._membership.process, self._connected.ports.clock.now_s()
-        if self._membership.config.observes:  # or an older master would judge the release by it
+        if self._membership.config.observes:  # its requests say nothing about the release
             need = self._startup.need
             return replace(told, may_vanish=True, startup_need=need, program=self._name)
         self._declared.answers.follow(
@@ -140,6 +140,8 @@ class ProcessWatch:
             jobs=self._jobs(now_s),
             waits_for_peers=self._startup.waits_for_peers(now_s),
             program=self._name,
+            job_sources=self._declared.application.master_jobs.sources,
+            hook_sources=self._declared.application.hooks.sources,
         )
 
     def _jobs(self, now_s: float) -> tuple[str, ...]:

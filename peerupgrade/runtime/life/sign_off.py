@@ -40,7 +40,7 @@ async def sign_off(
     deadline_s = now_s() + settings.stop_timeout_s
     await finishes_within(driver.runner.finish_hook_thread(), settings.stop_timeout_s)
     _step_back(connected, settings, stop)
-    if not await finishes_within(guards.drained(None), deadline_s - now_s()):
+    if not await finishes_within(guards.wait_finished(None), deadline_s - now_s()):
         _log.warning(
             "%s: This node stops although operations still run after %.0f s (stop_timeout_s)."
             " The oldest is %s.",
@@ -81,7 +81,7 @@ async def sign_off_quickly(
         await connected.waiters.until(lambda: not connected.core.jobs.running)
         await driver.runner.finish_hook_thread()
         _step_back(connected, settings, stop)
-        await guards.drained(None)
+        await guards.wait_finished(None)
 
     async def tell_store() -> None:
         driver.feed(stop)

@@ -36,7 +36,6 @@ from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.core.peers.peer import Peer
 from peerupgrade.runtime.driving.disk_writer import DirectWriter
 from peerupgrade.runtime.driving.driver import Ports
-from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.mode import NodeProcess
 from peerupgrade.runtime.program.gate_state import GateState
 from peerupgrade.runtime.resources.connections import Connect
@@ -148,10 +147,6 @@ class Standalone:
     def writer(self, _process: NodeProcess) -> tuple[Origin, Version]:
         """Return the only writer, which may always write."""
         return _WRITER, self.version
-
-    def keeps_types(self, _connected: ConnectedNode | None) -> bool:
-        """Return True, because no older release reads these collections."""
-        return True
 
     def run_sync(self, process: NodeProcess, work: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine in the node's event loop, or in a new thread if it has none."""

@@ -27,6 +27,8 @@ from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.names import join_names, sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.raising.outdated_peers import outdated_peers
+from peerupgrade.core.reasons.member_reasons import upgrade_peerupgrade
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.operators.failing_commands import read_failing_commands
 from peerupgrade.runtime.operators.gossip_reach import check_gossip_ports, check_gossip_reach
@@ -251,12 +253,14 @@ def _check_record(snapshot: Snapshot, partitions: int) -> list[Finding]:
 
 
 def _check_releases(snapshot: Snapshot) -> list[Finding]:
-    """Report which releases of peerupgrade the members run, and warn if they differ."""
+    """Report which releases of peerupgrade the members run, and warn of old or different ones."""
     members, record = snapshot.members.values(), snapshot.record
     if record is None or not members:
         return []
     releases, differ = releases_text(members)
     text = f"{releases}; they speak protocol level {record.level}"
+    if outdated := [member.id for member in outdated_peers(snapshot)]:
+        return [Finding("warning", "peerupgrade", text, str(upgrade_peerupgrade(*outdated)))]
     if not differ:
         return [Finding("ok", "peerupgrade", text)]
     held = [member.id for member in members if member.highest_level <= record.level]

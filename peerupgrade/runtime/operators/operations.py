@@ -20,6 +20,7 @@ from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.base.wording.secrecy import masked
+from peerupgrade.core.data.before_hooks import missed_hooks, unrecorded_hooks
 from peerupgrade.core.data.migrations import missed_migrations, unrecorded_migrations
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.node_status import (
@@ -34,6 +35,12 @@ from peerupgrade.core.explain.why import explain
 from peerupgrade.core.gossip.view import GossipView, observe
 from peerupgrade.core.liveness.roll_call import RollCall
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, judge
+from peerupgrade.core.mastership.vanished import (
+    ConfirmStopped,
+    end_wait,
+    is_awaited,
+    require_confirmation,
+)
 from peerupgrade.core.messages import replies
 from peerupgrade.core.messages.inputs import Resign, SetAway
 from peerupgrade.core.messages.requests import (
@@ -85,7 +92,7 @@ from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.version_reader import VersionReader
 
-_Command: TypeAlias = OperatorCommand | MigrationOrder | SetHold | ReleaseHold
+_Command: TypeAlias = OperatorCommand | MigrationOrder | SetHold | ReleaseHold | ConfirmStopped
 
 _REPORT_ROUND_TRIPS = 3  # a report waits for the store as long as this many replies may take
 _REPORT_INTERVAL_S = 1.0
@@ -406,9 +413,10 @@ class Operations:
             return []  # `peerupgrade why` reports that the store does not answer
 
     async def missed_migrations(self, report: ClusterReport) -> list[Migration]:
-        """Return the migrations of the report's members that an upgrade has passed by."""
+        """Return the migrations and hooks of the report's members that an upgrade has passed by."""
         seen = report.snapshot if report.live else None
-        unknown = set(unrecorded_migrations(seen)) - self._have_run if seen else set()
+        unknown = {*unrecorded_migrations(seen), *unrecorded_hooks(seen)} if seen else set()
+        unknown -= self._have_run
         if not unknown:
             return []
         try:
@@ -416,7 +424,7 @@ class Operations:
         except PeerUpgradeError:
             return []  # the next report says that the store does not answer
         self._have_run |= {one for one in unknown if one.hook.key in whole.steps}
-        return missed_migrations(whole)
+        return [*missed_hooks(whole), *missed_migrations(whole)]
 
     # --- commands ---------------------------------------------------------------------------------
 
@@ -545,6 +553,12 @@ class Operations:
             UnavailableError: The store did not answer; the member may have been removed.
         """
         snapshot = await self._snapshot()
+        if not confirm_stopped:
+            require_confirmation(snapshot, name)
+        elif is_awaited(snapshot, name):
+            await self.run_command(ConfirmStopped(name, by, reason))
+            if name not in snapshot.members:
+                return
         # The member may already be excluded, but not yet in every partition of the shared data.
         known = snapshot.members.get(name) or snapshot.excluded.get(name)
         if known is None and all(node.id != name for node in snapshot.stopped):
@@ -575,7 +589,7 @@ class Operations:
         self.driver.feed(SetAway(away))
         if away:
             await self.waiters.until(lambda: not self.core.jobs.running or not self.live())
-            await self.guards.drained(None)
+            await self.guards.wait_finished(None)
 
     @property
     def shared_data(self) -> SharedData:
@@ -648,6 +662,8 @@ def _request_for(snapshot: Snapshot, command: _Command) -> OperatorRequest | Non
         return change_holds(snapshot, command)
     if isinstance(command, MigrationOrder):
         return order_migration(snapshot, command)
+    if isinstance(command, ConfirmStopped):
+        return end_wait(snapshot, command)
     return carry_out(snapshot, command)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
@@ -15,15 +15,15 @@ from peerupgrade.core.data.rehearsal import Part, Rehearsal
 from peerupgrade.core.explain.refused_release import release_of_workers
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.messages.replies import Fetched, Reply, Resolved
-from peerupgrade.core.messages.requests import DROP_PAGE, Fetch, Resolve
-from peerupgrade.core.model.collections import CollectionView, Parked
+from peerupgrade.core.messages.requests import DROP_PAGE, Fetch, Resolve, StoredDocument
+from peerupgrade.core.model.collections import AcceptedLoss, CollectionView, Parked
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.stored import Stored
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.back_conversions import PlannedBackConversion, plan_back_conversions
 from peerupgrade.core.planning.downgrade_plan import with_prospects
 from peerupgrade.core.refusals import unverified_error
-from peerupgrade.errors import PeerUpgradeError, RefusedError, UnavailableError
+from peerupgrade.errors import ConfigError, PeerUpgradeError, RefusedError, UnavailableError
 from peerupgrade.runtime.collections import types
 from peerupgrade.runtime.collections.formats import Formats
 from peerupgrade.runtime.collections.rehearsal import rehearse_part
@@ -120,21 +120,54 @@ class SharedData:
         assert isinstance(reply, Resolved)
         return reply
 
+    async def accept_loss(self, collection: str, fields: Sequence[str], by: str) -> None:
+        """Let the present conversion of a collection lose these fields, too."""
+        snapshot = await self._counters()
+        if is_formed(snapshot):
+            order, view = snapshot.record.acting_order, _view_of(snapshot, collection)
+            accepted = AcceptedLoss(
+                order, tuple(sorted({*view.accepted.fields_at(order), *fields}))
+            )
+            await self.submit(Resolve(collection, "", "accept", by, accepted=accepted))
+
+    async def accept_loss_of_downgrade(
+        self, version: Version, lossy: Mapping[str, Sequence[str]], by: str
+    ) -> None:
+        """Let the conversion back that is about to be requested lose exactly these fields."""
+        snapshot = await self.read()
+        if not is_formed(snapshot):
+            return
+        record, views = snapshot.record, snapshot.whole_collections
+        if unknown := sorted(lossy.keys() - views.keys()):
+            hint = "peerupgrade data show lists them"
+            raise ConfigError(f"there is no collection {unknown[0]!r}", hint=hint)
+        # A repeated command concerns the conversion that has begun.
+        order = (record.downgrades + (version < record.acting), version.key)
+        for name, view in sorted(views.items()):
+            # An attempt that was refused has left its consent behind.
+            is_left_over = order != record.acting_order and view.accepted.fields_at(order)
+            if name in lossy or is_left_over:
+                accepted = AcceptedLoss(order, tuple(sorted(lossy.get(name, ()))))
+                await self.submit(Resolve(name, "", "accept", by, accepted=accepted))
+
+    async def skipped(self, collection: str, key: str) -> tuple[Parked, str] | None:
+        """Like `parked`, for a document that was set aside. The reason for that is not kept."""
+        document = await self._fetch(Fetch(collection, (key,), skipped=True))
+        return None if document is None else (Parked(document.format, "", 0), _notation(document))
+
     async def parked(self, collection: str, key: str) -> tuple[Parked, str] | None:
         """Return why a document is parked, and its stored value as Python's notation; or None."""
-        view = (await self._counters()).whole_collections.get(collection, CollectionView())
+        view = _view_of(await self._counters(), collection)
         if key not in view.parked:
             return None
-        reply = await self.store.call(Fetch(collection, (key,)))
+        document = await self._fetch(Fetch(collection, (key,)))
+        return None if document is None else (view.parked[key], _notation(document))
+
+    async def _fetch(self, request: Fetch) -> StoredDocument | None:
+        reply = await self.store.call(request)
         if not isinstance(reply, Fetched):
             raise UnavailableError("the record cannot be read", hint="try again later")
-        if (document := reply.documents[0]) is None:
-            return None
-        try:
-            return view.parked[key], repr(types.decode(document.payload))
-        # Damaged bytes may be the very reason why it is parked.
-        except (msgspec.MsgspecError, ValueError, TypeError, ArithmeticError, RecursionError):
-            return view.parked[key], repr(document.payload)
+        return reply.documents[0]
 
     async def orphaned(self, collection: str) -> list[Stored]:
         """Return the documents of a collection that no member can read."""
@@ -146,7 +179,7 @@ class SharedData:
         It works in pages, because the server serves nobody during a request. Before each, it looks
         at the members again, and so stops if a program that reads the documents has returned.
         """
-        view = (await self._counters()).whole_collections.get(collection, CollectionView())
+        view = _view_of(await self._counters(), collection)
         deleted = 0
         # A scan may begin where an interrupted one has stopped, so it can take two passes.
         for _ in range(2 * (sum(view.counts.values()) // DROP_PAGE + 1) + 1):
@@ -168,3 +201,15 @@ class SharedData:
             message = "a partition of the shared data does not answer"
             raise UnavailableError(message, hint="peerupgrade why shows which")
         return snapshot
+
+
+def _view_of(snapshot: Snapshot, collection: str) -> CollectionView:
+    return snapshot.whole_collections.get(collection, CollectionView())
+
+
+def _notation(document: StoredDocument) -> str:
+    try:
+        return repr(types.decode(document.payload))
+    # Damaged bytes may be the very reason why it is parked.
+    except (msgspec.MsgspecError, ValueError, TypeError, ArithmeticError, RecursionError):
+        return repr(document.payload)

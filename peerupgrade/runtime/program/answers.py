@@ -66,6 +66,10 @@ class Answers:
         elif lead := counters[_LEAD]:
             counters[_LEAD], counters[_OTHERS] = lead - 1, counters[_OTHERS] + 1
 
+    def withdraw(self) -> None:
+        """Take the place of `count` for a request that the node, not the program, has failed."""
+        self._counters[_BEGUN] = max(0, self._counters[_BEGUN] - 1)
+
     def follow(self, now_s: float, *, expects_clients: bool, is_shutting_down: bool) -> None:
         """Decide which of the new answers with the status 503 count. Call this regularly."""
         counters, seen = self._counters, self._not_ready

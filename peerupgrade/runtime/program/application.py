@@ -18,7 +18,7 @@ from peerupgrade.base.telemetry.tracing import span
 from peerupgrade.base.wording.foreign_text import clean_text, error_text, message_of
 from peerupgrade.core.messages.effects import (
     ConvertDocuments,
-    Drain,
+    FinishOperations,
     MeasureChecks,
     RunHooks,
     RunProbes,
@@ -31,10 +31,10 @@ from peerupgrade.core.messages.effects import (
 from peerupgrade.core.messages.inputs import (
     ChecksMeasured,
     DocumentsConverted,
-    Drained,
     HooksDone,
     HooksFailed,
     Input,
+    OperationsFinished,
     StepOutcome,
     StillRunning,
     Switched,
@@ -42,14 +42,16 @@ from peerupgrade.core.messages.inputs import (
     TurnStepEnded,
     TurnStepWaits,
 )
+from peerupgrade.core.messages.requests import Author
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.core.raising.schema_bake import announcement
 from peerupgrade.errors import ConfigError, PeerUpgradeError
+from peerupgrade.runtime.collections import round_trips
+from peerupgrade.runtime.collections.authors import become_author
 from peerupgrade.runtime.collections.collection import Collection
 from peerupgrade.runtime.collections.formats import Formats
 from peerupgrade.runtime.collections.latency import LatencyMeter
-from peerupgrade.runtime.collections.losses import convert_and_compare
 from peerupgrade.runtime.program.databases import Database
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.health_checks import HealthChecks
@@ -67,7 +69,7 @@ LookUp: TypeAlias = Callable[[str], Iterable[ConfigError]]
 ReadOutput: TypeAlias = Callable[[int, int], Sequence[OutputLine]]
 ApplicationEffect: TypeAlias = (
     Switch
-    | Drain
+    | FinishOperations
     | RunHooks
     | StopHooks
     | RunTurnStep
@@ -101,7 +103,7 @@ class Application:
         self._installed = installed
         self.switches = SwitchCallbacks()
         self.hooks = Hooks(parse)
-        self.master_jobs = RegisteredJobs()
+        self.master_jobs = RegisteredJobs(self)
         self.turns = TurnCallbacks(installed)
         self.health_checks = HealthChecks()
         self.upgrade_checks = UpgradeChecks()
@@ -178,11 +180,11 @@ class ApplicationRunner:
         match effect:
             case Switch():
                 self._tasks.keep(partial(self._switch, effect))
-            case Drain(behaviour, attempt):
+            case FinishOperations(behaviour, attempt):
                 # Threads and forks learn the new behaviour only at the end of this input. So the
                 # first look for operations of the old one must come later.
                 # mutant: steady before drain
-                asyncio.get_running_loop().call_soon(self._begin_drain, behaviour, attempt)
+                asyncio.get_running_loop().call_soon(self._begin_finishing, behaviour, attempt)
             case RunHooks():
                 self._hooks = self._tasks.keep(partial(self._run_hooks, effect))
             case StopHooks():
@@ -242,28 +244,29 @@ class ApplicationRunner:
                 self._application.measured.callbacks.add(time.perf_counter() - began_s)
                 self._feed(Switched(effect.attempt))
 
-    def _begin_drain(self, behaviour: Behaviour, attempt: int) -> None:
-        if self._guards.are_drained(behaviour):
-            self._feed(Drained(attempt))
+    def _begin_finishing(self, behaviour: Behaviour, attempt: int) -> None:
+        if self._guards.have_finished(behaviour):
+            self._feed(OperationsFinished(attempt))
         elif not self._tasks.is_closed:
-            self._tasks.keep(partial(self._drain, behaviour, attempt))
+            self._tasks.keep(partial(self._finish_operations, behaviour, attempt))
 
-    async def _drain(self, behaviour: Behaviour, attempt: int) -> None:
+    async def _finish_operations(self, behaviour: Behaviour, attempt: int) -> None:
         guards, patience_s = self._guards, _PATIENCE_S
-        while not guards.are_drained(behaviour):
+        while not guards.have_finished(behaviour):
             with suppress(TimeoutError):
                 async with asyncio.timeout(patience_s):
-                    await guards.drained(behaviour)
+                    await guards.wait_finished(behaviour)
                     break
             operation = clean_text(guards.oldest(behaviour, self._application.name))
             if patience_s == _PATIENCE_S:
                 log.warning("%s, holds back the upgrade", operation)
             self._feed(StillRunning(attempt, operation))
             patience_s = _REPEAT_S  # so that operators see how long it lasts
-        self._feed(Drained(attempt))
+        self._feed(OperationsFinished(attempt))
 
     async def _run_hooks(self, effect: RunHooks) -> None:
         job, epoch = effect.job, effect.epoch
+        become_author(self._application, Author("", epoch))
         async with self._running_hooks:  # a hook never runs twice at the same time on one node
             try:
                 with span(f"steps {job.phase}", version=str(job.upto), epoch=epoch):
@@ -310,7 +313,7 @@ class ApplicationRunner:
     async def _turn_step_outcome(self, order: TurnStepOrder) -> tuple[StepOutcome, str]:
         began_s = time.perf_counter()
         if order.progress.step in _CHANGE_VERSION:
-            await self._guards.drained(None)
+            await self._guards.wait_finished(None)
         work = order.progress
         trace = f"{self._application.cluster} {work.turn} {work.before} {work.version}"
         try:
@@ -335,7 +338,9 @@ class ApplicationRunner:
         started_s = time.perf_counter()
         formats = self._application.collections[effect.collection].formats
         with span("convert", collection=effect.collection, records=len(effect.documents)):
-            converted = convert_and_compare(formats, effect.documents, effect.target)
+            converted = round_trips.convert_all(
+                formats, effect.documents, effect.target, effect.lossy
+            )
         took_s = time.perf_counter() - started_s
         self._application.measured.converted[effect.collection] += len(converted)
         latency = self._application.latency.take()

@@ -5,13 +5,21 @@ Forked processes are told this value, so that they answer exactly as their paren
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from math import inf
 
-from msgspec import Struct
+from msgspec import Struct, field
 
+from peerupgrade.core.membership.closed_gates import closed_until_s
 from peerupgrade.core.membership.knowledge import Membership, NodeState
-from peerupgrade.core.membership.serving import is_returning, last_behaviour, serving_behaviour
-from peerupgrade.core.model.versions import Behaviour
+from peerupgrade.core.membership.serving import (
+    UNKNOWN,
+    is_returning,
+    last_behaviour,
+    serving_behaviour,
+)
+from peerupgrade.core.model.holders import holds_of
+from peerupgrade.core.model.versions import Behaviour, Version
 
 
 class GateState(Struct, frozen=True):
@@ -26,6 +34,9 @@ class GateState(Struct, frozen=True):
         lapsed: The same after the lease has ended.
         lease_until_s: The end of the lease.
         returns_until_s: Until when operations should wait for the node to be admitted again.
+        closed_until_s: Until when each gate with a migration may be called closed, by the key of
+            its version (R98).
+        is_lost: Whether the node has failed or died, so that no closed gate will ever open here.
     """
 
     is_running: bool = False
@@ -36,6 +47,8 @@ class GateState(Struct, frozen=True):
     lapsed: Behaviour | None = None
     lease_until_s: float = inf
     returns_until_s: float = -inf
+    closed_until_s: Mapping[str, float] = field(default_factory=dict)
+    is_lost: bool = False
 
     def behaviour(self, now_s: float) -> Behaviour | None:
         """Return the behaviour of the program now; None if it may not serve."""
@@ -46,17 +59,36 @@ class GateState(Struct, frozen=True):
         """Return True if the lease has just ended, and the store may admit the node again."""
         return self.is_running and (now_s >= self.lease_until_s or now_s < self.returns_until_s)
 
-    def ended(self, reason: str) -> GateState:
-        """Return the state after the node's end: gates keep their answers, and guards refuse."""
-        return GateState(reason=reason, acting=self.acting, last=self.last)
+    def may_stay_closed(self, version: Version, now_s: float) -> bool:
+        """Return True if a gate that this node knows as closed can still be answered so."""
+        return not self.is_lost and now_s < self.closed_until_s.get(version.key, inf)
+
+    def lacks_answers(self, now_s: float) -> bool:
+        """Return True if the program may serve, but a gate with a migration has no answer."""
+        behaviour = self.behaviour(now_s)
+        if behaviour is None or not self.closed_until_s:
+            return False
+        key, limits = behaviour.version.key, self.closed_until_s.items()
+        return behaviour == UNKNOWN or any(one > key and now_s >= at_s for one, at_s in limits)
+
+    def ended(self, reason: str, *, is_lost: bool) -> GateState:
+        """Return the state after the node's end: guards refuse, and no migration waits for it."""
+        expired = dict.fromkeys(self.closed_until_s, -inf)
+        return GateState(
+            reason=reason,
+            acting=self.acting,
+            last=self.last,
+            closed_until_s=expired,
+            is_lost=is_lost,
+        )
 
 
 NOT_STARTED = GateState()
 STOPPING = "it is stopping"  # the reason during a graceful stop
 
 
-def gate_state_of(membership: Membership) -> GateState:
-    """Return the gate state of a running node."""
+def gate_state_of(membership: Membership, steps: Mapping[str, Iterable[Version]]) -> GateState:
+    """Return the gate state of a running node, whose program has the hooks in `steps`."""
     record, lease = membership.newest_record, membership.lease
     has_lease = lease.duration_s and (membership.registered or membership.operating is not None)
     return GateState(
@@ -68,6 +100,7 @@ def gate_state_of(membership: Membership) -> GateState:
         lapsed=serving_behaviour(membership, inf) if has_lease else None,
         lease_until_s=lease.deadline_s if has_lease else inf,
         returns_until_s=lease.returns_until_s if is_returning(membership, -inf) else -inf,
+        closed_until_s={one.key: at_s for one, at_s in closed_until_s(membership, steps).items()},
     )
 
 
@@ -80,4 +113,5 @@ def basis_of(membership: Membership) -> tuple[object, ...]:
     if membership.state is not NodeState.OPERATING or config.ephemeral or record is None:
         return ()
     lease_s = config.lease_s and membership.lease.deadline_s
-    return (switch.version, switch.last, record.acting, record.probation, lease_s, config)
+    limits = (record.migration_notes, holds_of(record), record.is_settled, membership.registered)
+    return (switch.version, switch.last, record.acting, record.probation, lease_s, config, limits)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -18,25 +19,53 @@ from math import inf
 from peerupgrade.adapters.clock import BoottimeClock
 from peerupgrade.adapters.threads import running_loop
 from peerupgrade.core.model.schemes import Scheme
-from peerupgrade.core.model.versions import Behaviour
-from peerupgrade.runtime.program.gate_state import GateState
+from peerupgrade.core.model.versions import Behaviour, Version
+from peerupgrade.runtime.program.gate_state import NOT_STARTED, GateState
 
 _POLL_S = 0.05
 _ANSWERS_MAX = 1000  # a program may ask about versions that its clients send
 
 
 class Gates(dict[str, bool]):
-    """Caches the results of `is_active` by version, while the node's behaviour stays the same."""
+    """Caches the results of `is_active` by version, while the node's behaviour stays the same.
 
-    def __init__(self, behaviour: Behaviour, scheme: Scheme) -> None:
+    A closed gate with a migration is never cached, because its answer expires (R98). No timer could
+    remove it in time: a process that was frozen may ask before its node has woken up. Such a gate
+    raises `KeyError` once `may_stay_closed` says no.
+
+    Attributes:
+        expiring: The keys of the versions with a migration.
+    """
+
+    def __init__(
+        self,
+        behaviour: Behaviour,
+        scheme: Scheme,
+        expiring: AbstractSet[str] = frozenset(),
+        may_stay_closed: Callable[[Version], bool] = lambda _version: True,
+    ) -> None:
         self.behaviour = behaviour
         self.scheme = scheme
+        self.expiring = expiring
+        self._may_stay_closed = may_stay_closed
+        self._closed: dict[str, Version] = {}
 
     def __missing__(self, version: str) -> bool:
-        is_active = self.behaviour.version >= self.scheme.parse(version)
-        if len(self) < _ANSWERS_MAX:
-            self[version] = is_active
-        return is_active
+        wanted = self._closed.get(version)
+        if wanted is None:
+            wanted = self.scheme.parse(version)
+            is_active = self.behaviour.version >= wanted
+            has_room = len(self) + len(self._closed) < _ANSWERS_MAX
+            if is_active or wanted.key not in self.expiring:
+                if has_room:
+                    self[version] = is_active
+                return is_active
+            if has_room:
+                self._closed[version] = wanted
+        # The uncached path then raises the error that explains why.
+        if not self._may_stay_closed(wanted):  # mutant: cached gate
+            raise KeyError(version)
+        return False
 
 
 @dataclass(slots=True)
@@ -63,6 +92,8 @@ class Operation:
             operation began.
         outer: The operation inside which this one began, or None.
         release: In a forked process, tells the parent that the operation has ended.
+        lacks_answer: Whether a gate has had no answer in it, which a middleware turns into the
+            status 503.
     """
 
     guards: Guards | None
@@ -72,6 +103,7 @@ class Operation:
     began_s: float
     outer: Operation | None
     release: Callable[[], None] | None = None
+    lacks_answer: bool = False
 
 
 current_operation: ContextVar[Operation | None] = ContextVar("peerupgrade_operation", default=None)
@@ -85,26 +117,28 @@ class Guards:
 
     Attributes:
         steady: A cached summary of the node's state while it serves normally; otherwise None.
+        gate_state: The state that the node has last published.
         now_s: Reads the node's clock.
     """
 
     def __init__(self) -> None:
         self.steady: Steady | None = None
+        self.gate_state = NOT_STARTED
         self.now_s: Callable[[], float] = BoottimeClock.now_s
         self._operations: dict[Operation, None] = {}  # oldest first
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._are_children_drained: Callable[[Behaviour | None], bool] = lambda _keep: True
+        self._have_children_finished: Callable[[Behaviour | None], bool] = lambda _keep: True
         self._changed = asyncio.Event()
         self._waiters = 0
 
     def attach(
-        self, now_s: Callable[[], float], are_children_drained: Callable[[Behaviour | None], bool]
+        self, now_s: Callable[[], float], have_children_finished: Callable[[Behaviour | None], bool]
     ) -> None:
         """Connect the guards to a node that starts in the running event loop.
 
-        `are_children_drained` answers `are_drained` for forked processes.
+        `have_children_finished` answers `have_finished` for forked processes.
         """
-        self.now_s, self._are_children_drained = now_s, are_children_drained
+        self.now_s, self._have_children_finished = now_s, have_children_finished
         self._loop = asyncio.get_running_loop()
 
     def follow(self, gate_state: GateState, scheme: Scheme) -> None:
@@ -114,10 +148,17 @@ class Guards:
         is_lasting = behaviour == gate_state.last and gate_state.returns_until_s == -inf
         if behaviour is None or not is_lasting or not gate_state.is_running:
             self.steady = None
-        elif steady and steady.gates.behaviour == behaviour and steady.gates.scheme is scheme:
+            return
+        expiring, gates = gate_state.closed_until_s.keys(), steady.gates if steady else None
+        is_same = gates is not None and (gates.behaviour, gates.expiring) == (behaviour, expiring)
+        if steady and is_same and steady.gates.scheme is scheme:
             steady.until_s = gate_state.lease_until_s
         else:
-            self.steady = Steady(Gates(behaviour, scheme), gate_state.lease_until_s)
+            gates = Gates(behaviour, scheme, expiring, self._may_stay_closed)
+            self.steady = Steady(gates, gate_state.lease_until_s)
+
+    def _may_stay_closed(self, version: Version) -> bool:
+        return self.gate_state.may_stay_closed(version, self.now_s())
 
     def gates(self) -> Gates | None:
         """Return the cached answers that apply to the caller, or None if there are none."""
@@ -131,6 +172,13 @@ class Guards:
         """The version that the caller's request or job keeps; None outside of `Node.guard`."""
         operation = current_operation.get()
         return operation.behaviour if operation is not None and operation.guards is self else None
+
+    def note_missing_answer(self) -> None:
+        """Mark the caller's operation, and those around it, because a gate has no answer."""
+        operation = current_operation.get()
+        while operation is not None:
+            operation.lacks_answer = True
+            operation = operation.outer
 
     @property
     def count(self) -> int:
@@ -186,18 +234,18 @@ class Guards:
             with suppress(RuntimeError):  # the node has ended, and its loop, too
                 self._loop.call_soon_threadsafe(self._changed.set)
 
-    def are_drained(self, keep: Behaviour | None) -> bool:
+    def have_finished(self, keep: Behaviour | None) -> bool:
         """Return True if no operation runs with a behaviour other than `keep`."""
-        return self._are_children_drained(keep) and self._other_than(keep) is None
+        return self._have_children_finished(keep) and self._other_than(keep) is None
 
     def _other_than(self, keep: Behaviour | None) -> Operation | None:
         return next((one for one in tuple(self._operations) if one.behaviour != keep), None)
 
-    async def drained(self, keep: Behaviour | None) -> None:
+    async def wait_finished(self, keep: Behaviour | None) -> None:
         """Wait until no operation runs with a behaviour other than `keep`."""
         self._waiters += 1
         try:
-            while not self.are_drained(keep):
+            while not self.have_finished(keep):
                 self._changed.clear()
                 is_here = self._other_than(keep) is not None  # a child cannot wake this task
                 with suppress(TimeoutError):
@@ -210,7 +258,7 @@ class Guards:
         """Describe the oldest operation with a behaviour other than `keep`; "" if there is none."""
         operation = self._other_than(keep)
         if operation is None:
-            return "" if self.are_drained(keep) else f"an operation in a child process of {node}"
+            return "" if self.have_finished(keep) else f"an operation in a child process of {node}"
         age_s = self.now_s() - operation.began_s
         minutes = round(age_s / 60)
         age = f"{minutes} minutes" if minutes > 1 else f"{age_s:.0f} seconds"

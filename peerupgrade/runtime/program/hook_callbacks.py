@@ -20,7 +20,6 @@ from typing import Any, Protocol, TypeAlias, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from peerupgrade.adapters.compat.node import OldStepContext
 from peerupgrade.adapters.ports import Store
 from peerupgrade.adapters.threads import in_loop
 from peerupgrade.base.wording.foreign_text import error_text
@@ -49,6 +48,7 @@ from peerupgrade.core.model.hooks import (
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.model.sources import Source
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.data_reasons import ONE_KIND_OF_HOOKS
 from peerupgrade.errors import (
@@ -58,9 +58,10 @@ from peerupgrade.errors import (
     RefusedError,
     UnavailableError,
 )
-from peerupgrade.runtime.collections.types import TYPES_LEVEL, decode_json, encode_json
+from peerupgrade.runtime.collections.types import decode_json, encode_json
 from peerupgrade.runtime.program.calling import check_callback
 from peerupgrade.runtime.program.hook_thread import HookThread
+from peerupgrade.runtime.program.sources import sources_of
 from peerupgrade.settings import check_name
 
 log = logging.getLogger("peerupgrade")
@@ -70,7 +71,7 @@ _ERROR_CHARS_MAX = 500
 _LET_IT_FAIL = "do not catch this error: the hook runs again from its last saved checkpoint"
 
 
-class StepContext(OldStepContext):
+class StepContext:
     """The argument of a hook: a function that the master runs once in an upgrade.
 
     Hooks are registered with `Node.before` or `Node.migration`.
@@ -86,7 +87,7 @@ class StepContext(OldStepContext):
 
     def __init__(self, progress: HookRecorder) -> None:
         state = progress.state
-        self._progress: HookRecorder = progress
+        self._progress = progress
         self.version = str(state.version)
         self.name = state.name
         self.epoch = progress.epoch
@@ -110,7 +111,7 @@ class StepContext(OldStepContext):
             UnavailableError: The store did not answer; the checkpoint may have been saved.
             DataError: The checkpoint is too large, or cannot be stored.
         """
-        text = _encode(checkpoint, self.name, keeps_types=self._progress.keeps_types)
+        text = _encode(checkpoint, self.name)
         await self._progress.save(
             checkpoint=text, done=max(0, done), total=max(0, total), failure=""
         )
@@ -118,16 +119,9 @@ class StepContext(OldStepContext):
 
 
 class HookRecorder:
-    """Saves the progress of one hook in the store.
+    """Saves the progress of one hook in the store. `state` is the progress so far."""
 
-    `state` is the progress so far. `keeps_types` says whether values such as dates may be saved
-    with their types, which requires that every member's peerupgrade can read them.
-    """
-
-    def __init__(
-        self, store: Store, run: RunHooks, state: HookState, *, keeps_types: bool = True
-    ) -> None:
-        self.keeps_types = keeps_types
+    def __init__(self, store: Store, run: RunHooks, state: HookState) -> None:
         self._store, self._loop = store, asyncio.get_running_loop()
         self._run, self.epoch = run, run.epoch
         self.state = state
@@ -186,16 +180,14 @@ class HookRecorder:
         return RefusedError(what + reason, rule=rule, hint=_LET_IT_FAIL)
 
 
-def _encode(checkpoint: Any, name: str, *, keeps_types: bool) -> str:
+def _encode(checkpoint: Any, name: str) -> str:
     try:
-        text = encode_json(checkpoint, keeps_types=keeps_types)
+        text = encode_json(checkpoint, is_exact=True)
     except (TypeError, ValueError, OverflowError, msgspec.MsgspecError) as error:
         raise DataError(
             f"the checkpoint of hook {name!r} cannot be stored ({error})",
             hint="save only numbers, strings, lists and dicts",
         ) from error
-    if repr(decode_json(text)) != repr(checkpoint) and decode_json(text) != checkpoint:
-        log.warning("the checkpoint of hook %r changes when it is read back", name)
     size = len(text.encode())
     if size > _CHECKPOINT_BYTES_MAX:
         raise DataError(
@@ -240,6 +232,7 @@ class Hooks:
         self._hooks: dict[HookPhase, list[_Hook]] = {phase: [] for phase in HookPhase}
         self._commands: dict[HookPhase, HookOfCommand] = {}
         self._tried: set[str] = set()  # the keys of the hooks that this process has started
+        self.sources: tuple[Source, ...] = ()
 
     def register(
         self,
@@ -267,6 +260,8 @@ class Hooks:
                 )
             new = _Hook(parsed, hook_name, partial(_run_function, hook), last, is_repeatable)
             self._hooks[phase].append(new)
+            if not (name or is_repeatable):
+                self.sources += sources_of(new.at_start(phase).key, hook)
             added(new.at_start(phase))
             return hook
 
@@ -311,7 +306,6 @@ class Hooks:
             commands = [
                 _Hook(version, name, run, last=False) for version in versions for name in names
             ]
-        keeps_types = record is not None and record.level >= TYPES_LEVEL
         handled: list[_Hook] = []
 
         def next_hook() -> _Hook | None:
@@ -324,7 +318,7 @@ class Hooks:
             handled.append(hook)
             state = _resumed(hook.at_start(job.phase), saved, record)
             if not state.finished:
-                progress = HookRecorder(store, effect, state, keeps_types=keeps_types)
+                progress = HookRecorder(store, effect, state)
                 await self._run(hook, progress, thread)
 
     async def _run(self, hook: _Hook, progress: HookRecorder, thread: HookThread) -> None:

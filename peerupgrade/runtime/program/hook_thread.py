@@ -9,24 +9,22 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import logging
 from collections.abc import Awaitable, Callable
+from contextvars import copy_context
 from functools import partial
 from math import inf
 from typing import TypeVar
 
 from peerupgrade.adapters.threads import in_thread_alone
 from peerupgrade.base.boundary import boundary
-from peerupgrade.base.wording.foreign_text import message_of
 from peerupgrade.runtime.program.calling import call
 from peerupgrade.runtime.program.greenlets import uses_greenlets
 
-_log = logging.getLogger("peerupgrade")
-
 _HOLD_S = 1.0
-# What asyncio, sqlite3 and signal say when they are used from the wrong thread. Older releases ran
-# plain hooks in the event loop, and hooks that were written for them must keep working.
-_WRONG_THREAD = ("no running event loop", "no current event loop", "same thread", "main thread")
+_IN_THREAD = (
+    "This hook has run in a thread. If it needs the event loop, or a connection of the main thread,"
+    " declare it with `async def`."
+)
 
 _Context = TypeVar("_Context")
 
@@ -44,7 +42,6 @@ class HookThread:
         self._hold_s = min(_HOLD_S, lease_s / 3)
         self._running: asyncio.Future[Awaitable[None] | None] | None = None
         self.unreported: object = None
-        self._bound_to_loop: list[object] = []
 
     async def wait_idle(self) -> None:
         """Wait until no hook runs in a thread, where it cannot be cancelled."""
@@ -60,13 +57,13 @@ class HookThread:
         if is_same and last and not last.exception() and not inspect.isawaitable(last.result()):
             return  # that attempt has succeeded
         # A plain function would block the event loop, and the master could not extend its lock.
-        if inspect.iscoroutinefunction(hook) or hook in self._bound_to_loop:  # mutant: hook thread
+        if inspect.iscoroutinefunction(hook):  # mutant: hook thread
             await call(hook, context)
             return
         work = partial(boundary()(hook), context)
         loop = asyncio.get_running_loop()
         self._running = (
-            loop.run_in_executor(None, work)
+            loop.run_in_executor(None, copy_context().run, work)
             if uses_greenlets()
             else in_thread_alone(work, self._hold_s)
         )
@@ -74,17 +71,8 @@ class HookThread:
         self._running.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
         self.unreported = hook
         await asyncio.wait([running := self._running])
-        try:
-            result = running.result()
-        except Exception as error:
-            self.unreported = None
-            if any(words in message_of(error) for words in _WRONG_THREAD):
-                self._bound_to_loop.append(hook)
-                _log.warning(
-                    "The hook %s does not work in a thread, so its next attempt runs in the event"
-                    " loop, and blocks the node meanwhile. Declare it with `async def`.",
-                    getattr(hook, "__name__", hook),
-                )
-            raise
         self.unreported = None
+        if (error := running.exception()) is not None:
+            error.add_note(_IN_THREAD)
+        result = running.result()
         await call(lambda: result)  # a wrapper around an asynchronous hook returns a coroutine

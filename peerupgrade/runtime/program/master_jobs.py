@@ -13,9 +13,14 @@ from peerupgrade.base.backoff import Backoff
 from peerupgrade.base.wording.foreign_text import error_text
 from peerupgrade.core.messages.effects import RunMasterJob
 from peerupgrade.core.messages.inputs import Input, MasterJobEnded, MasterJobExited
+from peerupgrade.core.messages.requests import Author
+from peerupgrade.core.model.sources import Source
+from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.collections.authors import become_author, current_author
 from peerupgrade.runtime.program.calling import call, check_callback
 from peerupgrade.runtime.program.guards import current_operation
+from peerupgrade.runtime.program.sources import sources_of
 from peerupgrade.runtime.program.tasks import was_interrupted
 
 MasterJob: TypeAlias = Callable[[int], Awaitable[Any]]
@@ -27,10 +32,30 @@ _PATIENCE_S_MIN = 10.0  # until a job that has not ended is cancelled again
 
 
 class RegisteredJobs(dict[str, MasterJob]):
-    """A program's master jobs by name. A test sets `on_error` to learn of their failures."""
+    """The master jobs of the application `owner`, by name.
 
-    def __init__(self) -> None:
+    A test sets `on_error` to learn of their failures. `closed_gates` has the pairs of a running job
+    and a version whose gate it has last found closed.
+    """
+
+    def __init__(self, owner: object) -> None:
+        self.owner = owner
+        self.sources: tuple[Source, ...] = ()
+        self.closed_gates: set[tuple[str, Version]] = set()
         self.on_error: Callable[[BaseException], None] = lambda _error: None
+
+    def note_gate(self, version: Version, *, is_open: bool) -> None:
+        """Remember a gate's answer if the caller is a job, which may return because of it."""
+        author = current_author(self.owner)
+        if author is not None and author.job:
+            change = self.closed_gates.discard if is_open else self.closed_gates.add
+            change((author.job, version))
+
+    def take_closed_gates(self, job: str) -> frozenset[Version]:
+        """Return the versions whose gates a job has last found closed, and forget them."""
+        own = {pair for pair in self.closed_gates.copy() if pair[0] == job}
+        self.closed_gates -= own
+        return frozenset(version for _, version in own)
 
     def register(self, job: MasterJob, name: str = "") -> None:
         """Add a job under `name` or its function's name, as `Node.while_master` describes."""
@@ -40,7 +65,7 @@ class RegisteredJobs(dict[str, MasterJob]):
                 f"the name of a master job, {name!r:.100}, is not text", hint="write it in quotes"
             )
         own = getattr(getattr(job, "func", job), "__qualname__", type(job).__name__)
-        name = name or own.rpartition("<locals>.")[2]
+        is_named, name = bool(name), name or own.rpartition("<locals>.")[2]
         if not _is_usable(job):
             raise ConfigError(
                 f"the master job {name!r} must be asynchronous, and take the epoch as its argument",
@@ -51,6 +76,8 @@ class RegisteredJobs(dict[str, MasterJob]):
                 f"the node already has a master job named {name!r}",
                 hint="register each job once, or give each its own name with `name=`",
             )
+        if not is_named:
+            self.sources = tuple(sorted({*self.sources, *sources_of(name, job)}))
 
 
 def _is_usable(job: MasterJob) -> bool:
@@ -65,7 +92,7 @@ class MasterJobRunner:
     """Runs each job in a task, repeats it after a failure, and tells the node how it ends.
 
     The tasks are not among the node's own, so a job that refuses to end cannot keep the node from
-    closing. `is_upgrading` says whether the gates of the installed release may still be closed.
+    closing.
     """
 
     def __init__(
@@ -73,9 +100,7 @@ class MasterJobRunner:
         jobs: Callable[[], RegisteredJobs],
         feed: Callable[[Input], None],
         stop_s: float,
-        is_upgrading: Callable[[], bool],
     ) -> None:
-        self._is_upgrading = is_upgrading
         self._jobs, self._feed, self._loop = jobs, feed, asyncio.get_running_loop()
         self._patience_s = max(stop_s, _PATIENCE_S_MIN)
         self._wanted: set[str] = set()
@@ -113,6 +138,7 @@ class MasterJobRunner:
     async def _work(self, name: str, epoch: int) -> None:
         await asyncio.sleep(0)  # an eager task would begin while the node handles an input
         current_operation.set(None)  # that input may have come from a request
+        become_author(self._jobs().owner, Author(name, epoch))
         await call(self._jobs()[name], epoch)
 
     def _task_ended(
@@ -121,6 +147,7 @@ class MasterJobRunner:
         del self._tasks[name]
         if timer := self._timers.pop(name, None):
             timer.cancel()
+        closed_gates = self._jobs().take_closed_gates(name)
         is_interrupted = was_interrupted(task)
         error = None if is_interrupted else task.exception()
         if error is not None:
@@ -137,16 +164,11 @@ class MasterJobRunner:
             _log.error(failed, name, pause_s, exc_info=error)
         elif is_interrupted:  # some programs cancel all tasks, and go on
             error = asyncio.CancelledError("the program has cancelled the job's task")
-        elif self._is_upgrading():
-            _log.warning(
-                "The master job %r has returned during an upgrade, and does not run again when the"
-                " gates open. If it needs one, let it begin with `await node.wait_settled(...)`.",
-                name,
-            )
         if error is not None:
             again = partial(self._start, name, epoch, _RETRY.after(pause_s))
             self._timers[name] = self._loop.call_later(pause_s, again)
-        self._feed(MasterJobExited(name, "" if error is None else _told(error), ran_s, pause_s))
+        told = "" if error is None else _told(error)
+        self._feed(MasterJobExited(name, told, ran_s, pause_s, closed_gates))
 
     def _cancel(self, name: str) -> None:
         self._tasks[name].cancel()

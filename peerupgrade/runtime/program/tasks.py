@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from peerupgrade.base.boundary import is_from_signal
+from peerupgrade.runtime.collections.authors import without_author
 
 _Work: TypeAlias = Coroutine[Any, Any, None]
 
@@ -69,7 +70,7 @@ class Tasks:
         self, work: _Work, if_cancelled: Callable[[], None] | None = None
     ) -> asyncio.Task[None]:
         """Start a task. `if_cancelled` is called if it is cancelled while the node goes on."""
-        task = self._loop.create_task(work)
+        task = without_author(self._loop.create_task, work)
         self._running.add(task)
         task.add_done_callback(partial(self._ended, if_cancelled))
         return task

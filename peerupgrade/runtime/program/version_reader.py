@@ -38,7 +38,7 @@ def _listed(path: str) -> tuple[str, ...]:
             "version_scheme is 'list', but version_list is missing",
             hint="give a file with all versions, one per line, oldest first",
         )
-    lines = entries(read_file(path, "version_list"))
+    lines = entries(read_file(path, "version_list"), f"version_list {path}")
     return tuple(plain(line.partition("#")[0]) for _, line in lines)
 
 

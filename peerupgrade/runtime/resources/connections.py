@@ -13,10 +13,10 @@ from typing import TypeAlias
 from peerupgrade.adapters.addresses import is_port_taken, to_text
 from peerupgrade.adapters.advertising import check_advertised
 from peerupgrade.adapters.clock import BoottimeClock
-from peerupgrade.adapters.compat.first_format import own_store
 from peerupgrade.adapters.disk import FileDisk, NoDisk, has_persisted_state, read_state
 from peerupgrade.adapters.gossip import gossip_link
 from peerupgrade.adapters.gossip_waiting import gossip_transport
+from peerupgrade.adapters.migrations.first_format import own_store
 from peerupgrade.adapters.ports import Disk
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.keys import Keys

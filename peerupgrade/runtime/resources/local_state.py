@@ -94,7 +94,7 @@ def _directories(top: Path) -> list[Path]:
 
 def _check_local(node: Path, *, has_embedded_store: bool) -> None:
     try:
-        store = read_state(node).store  # "" if an older release has saved it
+        store = read_state(node).store  # "" if the saved state does not say
     except DataError:
         store = ""
     if "://" in store or not (store or has_embedded_store):

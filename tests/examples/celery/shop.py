@@ -21,6 +21,8 @@ app.conf.beat_schedule = {"tick": {"task": "look", "schedule": 0.3, "args": ["ti
 backlog = Backlog(node)
 if node.settings.installed != "1":
     backlog.drain_before("2")
+if os.environ.get("MIGRATES"):
+    node.migration("2", name="fill")(lambda _context: None)
 add_node(app, node, backlog)
 
 

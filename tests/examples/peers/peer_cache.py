@@ -1,4 +1,4 @@
-"""The example of the guide of release 0.2.0, which must keep working."""
+"""A cache whose nodes ask their peers."""
 
 import asyncio
 import json
