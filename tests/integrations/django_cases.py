@@ -1,7 +1,6 @@
 """Tests that need Django set up. `test_django.py` runs them in a process of their own."""
 
 import asyncio
-import json
 import re
 import sys
 import threading
@@ -14,9 +13,11 @@ import django
 import pytest
 import pytest_asyncio
 from django.core.checks import run_checks
+from django.core.handlers.exception import convert_exception_to_response
 from django.core.management import call_command
 from django.db import DatabaseError, connection, connections
 from django.db.models import ManyToOneRel
+from django.http import StreamingHttpResponse
 from django.test import RequestFactory, override_settings
 
 from peerupgrade import ConfigError, Node, RefusedError, Settings, SuspendedError
@@ -26,11 +27,12 @@ from peerupgrade.integrations.django import (
     node_middleware,
     pending,
     post_deploy,
+    usage,
     with_database,
 )
 from peerupgrade.integrations.django.apps import APP, is_installed
 from peerupgrade.integrations.django.connections import in_database_thread
-from peerupgrade.runtime.life import catching_up
+from peerupgrade.runtime.life import late_contractions
 from peerupgrade.runtime.node import internals_of
 from peerupgrade.testing import Cluster, stand_alone
 from tests.support.waiting import WAIT_S, eventually, until
@@ -130,7 +132,7 @@ class Project:
 @pytest_asyncio.fixture
 async def project(tmp_path, monkeypatch, request):
     apps = ["club", getattr(request, "param", "syzygy")]
-    monkeypatch.setattr(catching_up, "_PAUSE_S", 0.02)
+    monkeypatch.setattr(late_contractions, "_PAUSE_S", 0.02)
     monkeypatch.setattr(post_deploy, "_PAUSE_S", 0.02)
     made = Project(tmp_path / f"m{uuid4().hex}")
     made.directory.mkdir()
@@ -144,7 +146,7 @@ async def project(tmp_path, monkeypatch, request):
         yield made
         await made.cluster.stop_all()
         await until(lambda: all(one.name != "peerupgrade-call" for one in threading.enumerate()))
-    for table in ("club_player", "django_migrations"):
+    for table in ("club_player", "django_migrations", "peerupgrade_clusters"):
         await sql(f"DROP TABLE IF EXISTS {table}")
 
 
@@ -277,23 +279,43 @@ async def test_a_column_outlasts_the_failing_code_that_reads_it(project):
 
 
 @with_the_app
-async def test_the_named_change_of_the_guide_keeps_releases_from_spoiling_a_copy(project):
+async def test_the_named_change_of_the_guide_keeps_a_rollback_from_spoiling_a_copy(project):
     recipe = (files("peerupgrade") / "guide/django.md").read_text().partition("## Move data")[2]
     line, change = re.search(r'`(release = "(\w+)")`', recipe).groups()
-    retired = json.loads(re.search("`changes=(.*?)`", recipe)[1])
     await project.start_old()
     project.add("copy", "RunSQL('UPDATE club_player SET b = a')", f"{POST}; {line}")
     node = await project.start("first", change)
     await project.stop("old")
     await node.wait_migrated(change, WAIT_S)
     assert await project.applied() == ["copy"]
-    node = await project.start("second", change, retired[-1])
-    for name, changes in (("rollback", []), ("early", retired)):
-        with pytest.raises(RefusedError):
-            await project.start(name, *changes)
-    await project.stop("first")
-    await node.wait_migrated(retired[-1], WAIT_S)
-    await project.start("third", *retired)
+    with pytest.raises(RefusedError):
+        await project.start("rollback")
+
+
+@with_the_app
+async def test_a_release_does_not_start_after_its_migrate_was_refused(project):
+    await project.start_old()
+    project.add("copy", "RunSQL('UPDATE club_player SET b = a')", POST)
+    await migrate("--pre-deploy")
+    project.drop("a")
+    with pytest.raises(RefusedError, match=r"refused\. club\.drop_a .* It needs club\.copy"):
+        await project.start("new", migrates=False)
+
+
+@with_the_app
+async def test_a_role_that_may_create_no_table_records_its_cluster_too(project):
+    if connection.vendor != "postgresql":
+        pytest.skip("needs PostgreSQL")
+
+    def record_as_writer():
+        execute("REVOKE CREATE ON SCHEMA public FROM PUBLIC; CREATE ROLE writer")
+        execute("GRANT ALL ON django_migrations TO writer; SET ROLE writer")
+        usage.record_cluster("default", "shop", "first")
+
+    await in_database_thread(record_as_writer)
+    project.drop("a")
+    await migrate()
+    assert await sql("SELECT a FROM club_player") == []
 
 
 @with_the_app
@@ -507,3 +529,45 @@ async def test_the_middleware_guards_or_refuses(is_async):
     async with node:
         assert [(await get(path)).guards for path in ("/", "/health")] == [1, 0]
     assert [(await get(path)).status_code for path in ("/", "/health")] == [503, 200]
+
+
+async def test_the_middleware_replies_503_to_a_gate_without_an_answer():
+    cluster = Cluster()
+    cluster.store.down = True
+    node = Node(Settings(ephemeral=True, changes=["cents"]), connect=cluster.connect)
+
+    def view(request):
+        return node.is_active("cents") if request.path == "/gate" else 1 / 0
+
+    handle = node_middleware(node)(convert_exception_to_response(view))
+    with override_settings(ROOT_URLCONF="django.conf.urls", DEBUG=False):
+        async with node:
+            responses = [handle(RequestFactory().get(path)) for path in ("/gate", "/bug")]
+    assert [response.status_code for response in responses] == [503, 500]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("is_read", [False, True], ids=["closed", "read"])
+async def test_a_streaming_response_keeps_its_version(is_async, is_read):
+    node = Node(Settings(name="a", installed="1.0", quarantine_s=0), connect=Cluster().connect)
+
+    def chunks():
+        yield str(node.is_active("2.0"))
+
+    async def async_chunks():
+        yield str(node.is_active("2.0"))
+
+    def view(_request):
+        return StreamingHttpResponse(async_chunks() if is_async else chunks())
+
+    async with node:
+        response = node_middleware(node)(view)(RequestFactory().get("/"))
+        node.installed_changed("2.0")
+        await until(lambda: node.is_active("2.0"))
+        assert not node.status().record.is_settled
+        if is_read:
+            body = [one async for one in response] if is_async else list(response)
+            assert body == [b"False"]
+        else:
+            await asyncio.to_thread(response.close)
+        await node.wait_settled("2.0", WAIT_S)

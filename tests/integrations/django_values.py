@@ -131,6 +131,14 @@ class Author:
         yield Release(self)
         yield from self.switch(fact, old, new)
 
+    def move_without_a_stage(self, fact, old):
+        """The author adds the field and fills it in one migration, as with Django alone."""
+        self.facts[fact] = [old, new := next(self.names)]
+        self.may_wait.add(f"m{len(self.migrations)}")
+        self.write(m.AddField("item", new, number()), self.copy(old, new))
+        yield Release(self)
+        yield from self.switch(fact, old, new)
+
     def move_through_another_column(self, fact, old):
         """The author forgets that the second copy has to wait, too."""
         self.facts[fact] = [old, between := next(self.names), new := next(self.names)]
@@ -162,7 +170,8 @@ class Author:
     def history(self):
         yield Release(self)
         edits = [self.remove, self.move_at_once, self.move_as_the_guide_says, self.add_token]
-        chosen = [*self.random.sample(edits * 2, 4), self.move_through_another_column]
+        chosen = self.random.sample(edits * 2, 3)
+        chosen += [self.move_through_another_column, self.move_without_a_stage]
         for edit in self.random.sample(chosen, 5):
             fact = self.random.choice(list(self.facts))
             yield from edit(fact, self.facts[fact][0])
@@ -249,6 +258,11 @@ class Operator:
             drop = "DROP INDEX" if rule[1] == "index" else "ALTER TABLE club_item DROP CONSTRAINT"
             sql(f"{drop} {rule[2]}")
             return "drop the rule"
+        filling = re.findall(r"(?m)^  club\.(\w+) .*It may fill.*\n.*put `(.*?)`", refusal)
+        for name, line in filling:
+            if name in self.may_wait:
+                exec(f"edited.{line}", {"Stage": Stage, "edited": new.migrations["club", name]})
+                return "safe form"
         if self.is_patient:
             for name, line in re.findall(r"(?m)^  club\.(\w+) .*\n.*too, with `(.*?)`", refusal):
                 if name in self.may_wait:
@@ -257,7 +271,8 @@ class Operator:
             if "Deploy again once that has run" in refusal:
                 attended(deploys.finish, self.running)
                 return "wait"
-            if "MIGRATION_DOES_NOT_COPY" in refusal and named.isdisjoint(self.copies):
+            is_copy = {f"club.{name}" for name, _ in filling} & dict(self.copies).keys()
+            if "MIGRATION_DOES_NOT_COPY" in refusal and not (is_copy or named & self.copies):
                 self.paste(refusal, "MIGRATION_DOES_NOT_COPY")
                 return "answer"
             if following is not new:

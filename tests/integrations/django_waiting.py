@@ -393,7 +393,7 @@ def test_a_published_column_is_left_to_an_operator():
     sql("CREATE PUBLICATION feed FOR TABLE club_item")
     assert "publication feed" in deploys.migrate(release, "--pre-deploy")
     assert "publication feed" in obstacle(release)
-    deploys.migrate(release)
+    deploys.migrate(release, *re.search("`manage.py migrate (.*?)`", obstacle(release)).groups())
     assert "club_item.fax" not in deploys.schema()
 
 

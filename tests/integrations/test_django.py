@@ -1,11 +1,13 @@
 """The Django project in `tests/examples/club`, and its way through three changes under load."""
 
 import asyncio
-import re
+import os
 import shutil
+import sqlite3
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -13,7 +15,6 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from tests.support.deploys import edit, python, under_load, why_says
 from tests.support.guide import programs
@@ -24,6 +25,8 @@ EXAMPLE = Path(__file__).parents[1] / "examples/club"
 MIGRATE, SERVE = "manage.py migrate --pre-deploy", "-m gunicorn wsgi --bind 127.0.0.1:{port} -w 2"
 # The first deploy and a rollback must end within the bake time, even on a busy machine.
 BAKE_S = 45  # every other setting has its default
+PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+MEMBER = "import sys, wsgi; print('ready'); sys.stdin.read()"  # it ends when its input is closed
 
 
 @pytest.fixture
@@ -93,25 +96,69 @@ def test_commands_wait_for_each_other_but_not_for_themselves(tmp_path, postgresq
         assert run([sys.executable, "manage.py", "shell", "-c", NESTED]) == 0
 
 
-@pytest.mark.trial
-def test_the_deploy_of_the_guide_gives_way_to_a_long_reader(tmp_path, postgresql):
+@pytest.mark.parametrize("atomic", [True, pytest.param(False, marks=pytest.mark.trial)])
+def test_a_deploy_gives_way_to_a_long_reader_and_tries_again(tmp_path, postgresql, atomic):
     home = shutil.copytree(EXAMPLE, tmp_path / "club")
-    page = (Path(peerupgrade.__file__).parent / "guide/django.md").read_text()
-    options = re.search(f'PGOPTIONS="(.*)" python {MIGRATE}', page)[1]
-    deploy = partial(python, home, *MIGRATE.split(), PGOPTIONS=options, PGUSER="owner")
     with psycopg.connect() as reader:
         # This role cannot open the second connection for the lock, and must be able to do without.
         reader.execute("CREATE ROLE owner LOGIN CONNECTION LIMIT 1")
         reader.execute("GRANT ALL ON SCHEMA public TO owner")
         reader.commit()
-        deploy()
+        python(home, *MIGRATE.split(), PGUSER="owner")
         reader.execute("ALTER ROLE owner CONNECTION LIMIT -1")
         reader.commit()
-        edit(home / "club/models.py", 'fax = models.TextField(default="")')
-        python(home, "manage.py", "makemigrations", PEERUPGRADE_STANDALONE="true")
+        add_migration(home, "RemoveField('player', 'fax')", f"atomic = {atomic}")
         reader.execute("SELECT * FROM club_player")
-        assert "lock timeout" in deploy(succeeds=False)
-    assert "Postponed" in deploy()
+        with subprocess.Popen(
+            [sys.executable, "-u", *MIGRATE.split()], cwd=home, **PIPES
+        ) as deploy:
+            gave_way = any("Trying again" in line for line in deploy.stdout)
+            reader.rollback()
+            assert (gave_way, "Postponed" in deploy.stdout.read()) == (True, True)
+    assert deploy.returncode == 0
+
+
+def add_migration(home, operation, attribute=""):
+    """Write the next migration of the example."""
+    last = max(home.glob("club/migrations/0*.py")).stem
+    name = f"{int(last[:4]) + 1:04}_change"
+    (home / f"club/migrations/{name}.py").write_text(
+        "from django.db import migrations, models\n"
+        f"class Migration(migrations.Migration):\n    dependencies = [('club', {last!r})]\n"
+        f"    operations = [migrations.{operation}]\n    {attribute}\n"
+    )
+
+
+@pytest.mark.asyncio
+async def test_plain_migrate_removes_nothing_that_a_member_may_use(tmp_path, sqlite):
+    home = shutil.copytree(EXAMPLE, tmp_path / "club")
+
+    def has(column):
+        with closing(sqlite3.connect(home / "club.sqlite3")) as database:
+            return column in {one[1] for one in database.execute("PRAGMA table_info(club_player)")}
+
+    def scene(store):
+        variables = {"PEERUPGRADE_STORE": store, "PEERUPGRADE_QUARANTINE_S": "0"}
+        migrate = partial(python, home, "manage.py", "migrate", **variables)
+        add_migration(home, "AddField('player', 'a', models.TextField(null=True))")
+        migrate()
+        member = [sys.executable, "-uc", MEMBER]
+        with subprocess.Popen(member, cwd=home, env=os.environ | variables, **PIPES) as old:
+            assert old.stdout.readline() == "ready\n"
+            assert "--now" in migrate("club", "0001", succeeds=False)
+            add_migration(home, "RemoveField('player', 'fax')")
+            assert "the cluster 'shop' is running on" in migrate()
+            assert has("fax")
+            migrate("--now")
+            assert not has("fax")
+        add_migration(home, "RemoveField('player', 'pager')")
+        assert "PEERUPGRADE_STORE is not set" in python(home, "manage.py", "migrate")
+        assert has("pager")
+        migrate()
+        assert not has("pager")
+
+    async with EmbeddedServer(tmp_path / "store") as store:
+        await asyncio.to_thread(scene, store.url)
 
 
 def run_in_example(tmp_path, *modules, is_in_memory=False, **variables):
@@ -129,6 +176,7 @@ def run_in_example(tmp_path, *modules, is_in_memory=False, **variables):
         ("cases", "postgresql"),
         ("values", "postgresql"),
         pytest.param("waiting", "postgresql", marks=pytest.mark.trial),
+        pytest.param("fills", "postgresql", marks=pytest.mark.trial),
         pytest.param("waiting", "sqlite", marks=pytest.mark.trial),
         pytest.param("cases", "sqlite", marks=pytest.mark.trial),
         pytest.param("operations", "sqlite", marks=pytest.mark.trial),
@@ -142,7 +190,7 @@ def test_the_cases(module, database, tmp_path, request):
 
 
 def test_the_rules_of_a_deploy_on_sqlite(tmp_path, sqlite):
-    run_in_example(tmp_path, "plans", "waiting", "operations", is_in_memory=True)
+    run_in_example(tmp_path, "plans", "waiting", "fills", "operations", is_in_memory=True)
 
 
 @pytest.mark.trial(bulk=True)

@@ -40,7 +40,7 @@ _VALUES = {
 }
 
 
-def then(release, *operations, **attributes):
+def then(release, /, *operations, **attributes):
     """Return a release with one more migration."""
     attributes = {"operations": operations, "dependencies": list(release)[-1:]} | attributes
     migration = type("Migration", (migrations.Migration,), attributes)

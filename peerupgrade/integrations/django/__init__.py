@@ -3,7 +3,7 @@
 middleware = node_middleware(node)  # name it in the setting MIDDLEWARE
 migrate_after_deploy(node)
 
-This package is also the Django app that provides `manage.py migrate --pre-deploy`.
+This package is also the Django app that replaces the command `manage.py migrate`.
 """
 
 from __future__ import annotations
@@ -20,22 +20,25 @@ from django.http import HttpRequest, HttpResponse
 from peerupgrade.errors import SuspendedError
 from peerupgrade.integrations.django.connections import in_database_thread
 from peerupgrade.integrations.django.post_deploy import PostDeploy
+from peerupgrade.runtime.life.guard import GuardedAsyncStream, GuardedStream
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR
 from peerupgrade.runtime.program.gate_state import NOT_STARTED
+from peerupgrade.runtime.program.guards import Operation
 from peerupgrade.tricks.exit_status import is_failure
 
 
 def node_middleware(node: Node, *, unguarded: Container[str] = ()) -> Callable[[Any], Any]:
     """Return a Django middleware that keeps each request at one version, under WSGI and ASGI.
 
-    A request gets the status 503 while the node may not serve. The guard ends when the view has
-    returned, so it does not cover the body of a streaming response.
+    A request gets the status 503 while the node may not serve, or if it fails at a gate that has no
+    answer. A streaming response keeps its version until it has been sent or closed.
 
     Args:
         node: The node. The middleware does not start it.
-        unguarded: The paths of requests that must always work, such as "/health". Give them without
-            the prefix under which the project is mounted.
+        unguarded: The paths of requests that must always work, such as "/health", or that last
+            long, such as streams of events. Give them without the prefix under which the project
+            is mounted.
     """
 
     def middleware(get_response: Any) -> Any:
@@ -50,11 +53,12 @@ def _guarded_sync(node: Node, unguarded: Container[str], get_response: Any) -> A
     def respond(request: HttpRequest) -> Any:
         with ExitStack() as stack:
             if request.path_info not in unguarded:
+                guard = node.guard_sync(f"{request.method} {request.path}")
                 try:
-                    stack.enter_context(node.guard_sync(f"{request.method} {request.path}"))
+                    stack.enter_context(guard)
                 except SuspendedError as error:
-                    return _unavailable(node, error)
-                with _Counted(node) as counted:
+                    return _refused(node, error)
+                with _Counted(node, guard.operation) as counted:
                     return counted.answer(get_response(request))
             return get_response(request)
 
@@ -65,11 +69,12 @@ def _guarded_async(node: Node, unguarded: Container[str], get_response: Any) -> 
     async def respond(request: HttpRequest) -> Any:
         async with AsyncExitStack() as stack:
             if request.path_info not in unguarded:
+                guard = node.guard(f"{request.method} {request.path}")
                 try:
-                    await stack.enter_async_context(node.guard(f"{request.method} {request.path}"))
+                    await stack.enter_async_context(guard)
                 except SuspendedError as error:
-                    return _unavailable(node, error)
-                with _Counted(node) as counted:
+                    return _refused(node, error)
+                with _Counted(node, guard.operation) as counted:
                     return counted.answer(await get_response(request))
             return await get_response(request)
 
@@ -79,34 +84,53 @@ def _guarded_async(node: Node, unguarded: Container[str], get_response: Any) -> 
 class _Counted:
     """Counts one request for the bake time. It has failed unless `answer` is called."""
 
-    def __init__(self, node: Node) -> None:
-        self._answers, self._status = internals_of(node).answers, SERVER_ERROR
+    def __init__(self, node: Node, operation: Operation) -> None:
+        self._node, self._operation = node, operation
+        self._answers = internals_of(node).answers
+        self._status: int | None = SERVER_ERROR  # None if the request does not count
 
     def __enter__(self) -> Self:
         self._answers.begin()
         return self
 
     def answer(self, response: Any) -> Any:
-        """Note the status of a response, and return the response."""
+        """Note the status of a response, and return the response to send."""
         self._status = response.status_code
+        # Django has already turned the error of a gate into a response.
+        if self._status == SERVER_ERROR and self._operation.lacks_answer:
+            self._status = None
+            return _unavailable()
+        # A file asks no gates, and a wrapper would keep the server from sending it directly.
+        is_stream = getattr(response, "streaming", False)
+        if is_stream and getattr(response, "file_to_stream", None) is None:
+            kind = GuardedAsyncStream if response.is_async else GuardedStream
+            guard = self._node.guard_sync(self._operation.name)
+            response.streaming_content = kind(guard, response.streaming_content)
         return response
 
     def __exit__(self, _kind: object, error: object, _trace: object) -> None:
-        self._answers.count(self._status)
+        if self._status is None:
+            self._answers.withdraw()
+        else:
+            self._answers.count(self._status)
         # gunicorn ends a worker in this way if its request has timed out.
         if isinstance(error, SystemExit) and is_failure(error):
             self._answers.expect_no_more()
 
 
-def _unavailable(node: Node, error: SuspendedError) -> HttpResponse:
+def _refused(node: Node, error: SuspendedError) -> HttpResponse:
     if not node.is_running and internals_of(node).process.gate_state() == NOT_STARTED:
         raise error  # the status 503 would hide that nobody has started the node
+    return _unavailable()
+
+
+def _unavailable() -> HttpResponse:
     body = "This server does not operate at the moment. Try again, or ask another one.\n"
     return HttpResponse(body, "text/plain", status=503, headers={"Retry-After": "1"})
 
 
 def migrate_after_deploy(node: Node, database: str = "default") -> None:
-    """Run what `migrate --pre-deploy` has postponed, once the last old process is gone.
+    """Run what `migrate` has postponed, once the last old process is gone.
 
     A migration with the attribute `release` runs after the raise to that version. Any other one
     runs after a bake time in which all members have it. A standalone node runs none of them.

@@ -1,4 +1,4 @@
-"""Compares the models of a release that starts with the tables in its database."""
+"""Compares a release that starts with its database: its models, and its migrations."""
 
 from __future__ import annotations
 
@@ -9,18 +9,28 @@ from django.db import DatabaseError, connections
 
 from peerupgrade.errors import RefusedError
 from peerupgrade.integrations.django.apps import is_installed
-from peerupgrade.integrations.django.catalog import not_null_columns, required_columns
+from peerupgrade.integrations.django.catalog import (
+    VENDORS,
+    not_null_columns,
+    required_columns,
+    sqlstate,
+)
 from peerupgrade.integrations.django.defaults import has_db_default
 from peerupgrade.integrations.django.history import History
+from peerupgrade.integrations.django.planning import plan_deploy
+from peerupgrade.integrations.django.postponed import Postponed
 from peerupgrade.integrations.django.schema import stored_models
 
 _UNDEFINED = ("42P01", "42703")  # the errors of PostgreSQL for a missing table and column
 
 
-def check_models(database: str) -> None:
+def check_models(database: str) -> bool:
     """Raise `RefusedError` if this release could not read or insert the rows of a model.
 
     Only those apps are checked whose migrations differ from the ones that the database has applied.
+
+    Returns:
+        Whether the database lacks a migration, so that `check_deploy` has something to examine.
     """
     connection = connections[database]
     history = History(connection)
@@ -45,6 +55,31 @@ def check_models(database: str) -> None:
                 hint="deploy the later release; or first take its migrations back with its own"
                 " `manage.py migrate APP NAME`",
             )
+    return bool(lacking)
+
+
+def check_deploy(database: str) -> None:
+    """Raise `RefusedError` if `migrate` would refuse the migrations that the database lacks.
+
+    A platform may start a release although its `migrate` has failed, and its models may fit. But a
+    postponed copy, for example, would overwrite whatever that release writes.
+    """
+    connection = connections[database]
+    if not is_installed() or connection.vendor not in VENDORS:
+        return
+    history = History(connection)
+    due = history.unapplied()
+    problems = [str(one) for one in plan_deploy(history, due).refused]
+    planned = (one for migration in due for one in migration.operations)
+    if required := [one for one in planned if isinstance(one, Postponed) and one.is_not_null]:
+        state = history.state()
+        problems += [one.unfillable_rows(connection, state) for one in required]
+    if problem := next(filter(None, problems), ""):
+        raise RefusedError(
+            f"this release may not serve, because its migration of the database {database!r} is"
+            f" refused. {problem.removesuffix('.')}",
+            hint="run `manage.py migrate --pre-deploy`, which names the remedies",
+        )
 
 
 def _misfit(connection: Any, meta: Any) -> str:
@@ -88,8 +123,7 @@ def _can_select(connection: Any, columns: str, table: str) -> bool:
         with connection.cursor() as cursor:
             cursor.execute(f"SELECT {columns} FROM {table} WHERE 1 = 0")  # noqa: S608 - quoted names
     except DatabaseError as error:
-        state = getattr(error.__cause__, "sqlstate", "") or getattr(error.__cause__, "pgcode", "")
-        if state in _UNDEFINED or str(error).startswith("no such "):
+        if sqlstate(error) in _UNDEFINED or str(error).startswith("no such "):
             return False
         raise
     return True

@@ -100,6 +100,11 @@ def asking(connection: Any) -> catalog.Ask:
     return partial(_ask, connection)
 
 
+def sqlstate(error: Exception) -> str:
+    """Return PostgreSQL's code for an error of Django, with either version of psycopg; or ""."""
+    return getattr(error.__cause__, "sqlstate", "") or getattr(error.__cause__, "pgcode", "") or ""
+
+
 def _ask(connection: Any, sql: str, values: list[str] | None = None) -> list[Any]:
     with connection.cursor() as cursor:
         cursor.execute(sql, values)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from itertools import groupby
-from typing import Any
+from typing import Any, TypeVar
 
 from django.core.management import CommandError
 from django.db import DatabaseError
@@ -14,28 +14,41 @@ from django.db.migrations.executor import MigrationExecutor
 from peerupgrade.integrations.django.defaults import keeping_defaults
 from peerupgrade.integrations.django.hazards import how_to_move
 from peerupgrade.integrations.django.history import History
-from peerupgrade.integrations.django.operations import REMOVALS, denied_copies, is_noop, is_opaque
+from peerupgrade.integrations.django.lock_waits import LockWaits
 from peerupgrade.integrations.django.orphans import clear_orphans
-from peerupgrade.integrations.django.planning import Deploy, PlannedHazard, plan_deploy
+from peerupgrade.integrations.django.planning import Deploy, plan_deploy
 from peerupgrade.integrations.django.postponed import ROW_PREFIX, Postponed
+from peerupgrade.integrations.django.refusals import refusal_of
+from peerupgrade.integrations.django.schema import schema_of
+from peerupgrade.integrations.django.usage import Occasion
+
+_T = TypeVar("_T")
 
 
 class Executor(MigrationExecutor):
-    """Postpones operations before a deploy. For plain `migrate`, it runs those that wait."""
+    """Postpones operations while the old release may run. Otherwise it runs those that wait.
+
+    Args:
+        connection: The connection to the database.
+        progress: Django's callback for the progress.
+        occasion: Says whether the old release may be running.
+        is_fake: Whether the command has `--fake`. Django does not pass that on for an empty plan.
+        warn: Prints a line.
+    """
 
     def __init__(
         self,
         connection: Any,
         progress: Any,
         *,
-        is_pre_deploy: bool,
+        occasion: Occasion,
         is_fake: bool,
         warn: Callable[[str], None],
     ) -> None:
         super().__init__(connection, progress)
         self.loader = History(connection)
-        self._is_pre_deploy, self._warn, self._deploy = is_pre_deploy, warn, Deploy()
-        self._is_fake = is_fake  # Django does not pass `--fake` on if its own plan is empty
+        self._occasion, self._is_fake, self._warn = occasion, is_fake, warn
+        self._deploy = Deploy()
 
     def migration_plan(self, targets: Any, clean_start: bool = False) -> Any:
         """Return Django's plan. Before a deploy, postpone operations in it, and name its hazards.
@@ -44,19 +57,42 @@ class Executor(MigrationExecutor):
             CommandError: The plan would break the old release.
         """
         plan = super().migration_plan(targets, clean_start)
-        if clean_start or self._is_fake or not self._is_pre_deploy:
+        if clean_start or self._is_fake or not plan or not self._occasion.postpones:
             return plan
+        migrations = [migration for migration, _ in plan]
         if any(is_backwards for _, is_backwards in plan):
+            self._check_revert(migrations)
+            return plan
+        self._deploy = plan_deploy(self.loader, migrations)
+        if self._deploy.refused:
+            lines = (
+                *refusal_of(self._deploy, self.connection, migrations),
+                self._occasion.explanation,
+            )
+            raise CommandError("\n".join(filter(None, lines)))
+        for line in dict.fromkeys(map(str, self._deploy.findings)):
+            self._warn(line)
+        return plan
+
+    def _check_revert(self, reverted: list[Any]) -> None:
+        if self._occasion.is_pre_deploy:
             raise CommandError(
                 "--pre-deploy cannot take migrations back. Roll the release back first, and then"
                 " repeat this command without the option."
             )
-        self._deploy = plan_deploy(self.loader, [migration for migration, _ in plan])
-        if refused := [one for one in self._deploy.findings if one.is_refused]:
-            raise CommandError("\n".join(_refusal(refused, self._deploy.hastened)))
-        for line in dict.fromkeys(map(str, self._deploy.findings)):
-            self._warn(line)
-        return plan
+        before, after = (
+            schema_of(self.loader.state(without=left_out).apps, self.connection)
+            for left_out in ((), reverted)
+        )
+        lost = sorted(before.places.keys() - after.places.keys())
+        tables = [one for one in lost if not one.column and one.table in before.tables]
+        columns = [one for one in lost if one.column and one.table in after.tables]
+        if names := [*map(str, tables), *map(str, columns)]:
+            raise CommandError(
+                f"Taking these migrations back would remove {' and '.join(names)}, but"
+                f" {self._occasion.why_in_use}. Nothing was changed. Roll the release back first,"
+                " and then repeat this command with --now."
+            )
 
     def migrate(
         self,
@@ -68,7 +104,9 @@ class Executor(MigrationExecutor):
     ) -> Any:
         """Run the waiting operations that are due now, and then the plan."""
         for migration, operations in groupby(self._due(targets, plan), lambda one: one.migration):
-            self.loader.finish(list(operations), self._announce)
+            finish = self.loader.finisher(list(operations))
+            self.progress_callback("apply_start", f"the rest of {migration}")
+            self._limit_waits(migration, finish)
             self.progress_callback("apply_success", migration)
             state = None
         reverted = {id(one) for step, is_back in plan if is_back for one in step.operations}
@@ -77,21 +115,20 @@ class Executor(MigrationExecutor):
         with keeping_defaults(self.connection, self._deploy.tables):
             return super().migrate(targets, plan, state, fake, fake_initial)
 
-    def _announce(self, migration: Any) -> None:
-        self.progress_callback("apply_start", f"the rest of {migration}")
-
     def _due(self, targets: Any, plan: Any) -> list[Postponed]:
-        if self._is_pre_deploy or any(is_backwards for _, is_backwards in plan):
-            return self._deploy.early
         if self._is_fake or not (waiting := self.loader.waiting()):
             return []
+        if self._occasion.postpones or any(is_backwards for _, is_backwards in plan):
+            return self._deploy.early
         reached = {key for target in targets if target[1] for key in self.loader.ancestors(target)}
         return self.loader.with_needs((one for one in waiting if one.key in reached), waiting)
 
     def apply_migration(self, state: Any, migration: Any, **options: bool) -> Any:
         """Apply a migration, and explain its failure if it creates a table that is in use."""
         try:
-            return super().apply_migration(state, migration, **options)
+            # Django changes the state in place, so each attempt needs its own.
+            apply = super().apply_migration
+            return self._limit_waits(migration, lambda: apply(state.clone(), migration, **options))
         except DatabaseError as error:
             # The plan cannot refuse this, because it works with --fake-initial or after some SQL.
             for one in migration.operations:
@@ -109,36 +146,16 @@ class Executor(MigrationExecutor):
 
     def unapply_migration(self, state: Any, migration: Any, **options: bool) -> Any:
         """Take a migration back, so that none of its operations waits any longer."""
-        state = super().unapply_migration(state, migration, **options)
+        unapply = super().unapply_migration
+        state = self._limit_waits(migration, lambda: unapply(state, migration, **options))
         self._rows(migration).delete()
         return state
+
+    def _limit_waits(self, migration: Any, work: Callable[[], _T]) -> _T:
+        if self._is_fake or not self._occasion.may_be_serving:
+            return work()
+        return LockWaits(self.connection, migration, self._warn).run(work)
 
     def _rows(self, migration: Any) -> Any:
         names = [str(migration), *map(".".join, migration.replaces)]
         return self.recorder.migration_qs.filter(app__in=[ROW_PREFIX + name for name in names])
-
-
-def _refusal(findings: list[PlannedHazard], hastened: list[Postponed]) -> Iterator[str]:
-    yield "These operations would break the release that is running. Nothing was changed."
-    for remedy, alike in groupby(findings, lambda one: one.hazard.remedy):
-        yield from (*dict.fromkeys(f"  {one}" for one in alike), f"    {remedy}")
-    if any(is_noop(one.operation) for one in findings):
-        # `MIGRATION_STAGES_OVERRIDE` is not offered here, because it would let every other
-        # installation skip the release, too.
-        yield "Or stop the old release, and run plain `migrate`."
-        return
-    if denials := {one.hazard.denial for one in findings} - {""}:
-        yield "Does that code copy the data? Read each migration that is named above. If none does,"
-        yield "say so in your settings. The drop is then postponed, as for any other removal:"
-        yield "  MIGRATION_DOES_NOT_COPY = ["
-        yield from (f"      {one!r}," for one in sorted({*denied_copies(), *denials}))
-        yield "  ]"
-    yield "To run the operations as plain `migrate` would, and accept errors in the old release,"
-    yield "add this to your settings:\n  from syzygy import Stage\n  MIGRATION_STAGES_OVERRIDE = {"
-    yield from dict.fromkeys(f'      "{one.migration}": Stage.PRE_DEPLOY,' for one in findings)
-    yield "  }"
-    for one in hastened:
-        if isinstance(one.operation, REMOVALS):
-            yield f"That runs {one} at once, which erases its data."
-    if denials or any(is_opaque(one.operation) for one in hastened):
-        yield "Stop the old release first in that case, or a data migration misses its last writes."

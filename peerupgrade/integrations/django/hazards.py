@@ -36,6 +36,8 @@ class Hazard:
         lost: The table or column that disappears, if that is the harm.
         unfilled: The column for which the old release has no value, if that is the harm.
         denial: The entry of `MIGRATION_DOES_NOT_COPY` with which a user rules the hazard out.
+        can_wait: Whether `stage = Stage.POST_DEPLOY` in the operation's migration is its remedy.
+        applied_copy: The migration of an earlier deploy whose copy has caused the hazard.
     """
 
     text: str
@@ -43,6 +45,8 @@ class Hazard:
     lost: Place | None = None
     unfilled: Place | None = None
     denial: str = ""
+    can_wait: bool = False
+    applied_copy: Any = None
 
 
 @dataclass(slots=True)
@@ -153,8 +157,53 @@ def copied(place: Place, migration: Any) -> Hazard:
         f"The code in {migration} may copy {place}. What the old release writes there after the"
         " copy would be lost.",
         'If it does, follow "Move data" in `peerupgrade guide django`.',
-        denial=f"{migration}: {'.'.join(filter(None, place))}",
+        denial=denial_of(migration, place),
     )
+
+
+def fills_early(migration: Any, new: Place, read: Sequence[Place], *, can_wait: bool) -> Hazard:
+    """Return the hazard of filling a new column from others while the old release writes those."""
+    where = "its migration" if can_wait else "a migration that adds no column"
+    return Hazard(
+        f"It may fill {new} from {_listed(read) or 'other columns'}, and would"
+        " miss what the old release writes afterwards.",
+        f"Let that code run once the old release is gone: put `stage = Stage.POST_DEPLOY` in"
+        f" {where}. Until then, the new release must write both fields and read the old one; see"
+        ' "Move data" in `peerupgrade guide django`.',
+        denial=denial_of(migration, new),
+        can_wait=can_wait,
+    )
+
+
+def filled_early(migration: Any, new: Sequence[Place], old: Place) -> Hazard:
+    """Return the hazard of removing a field whose copy in an earlier deploy has missed rows."""
+    return Hazard(
+        f"The code in {migration} may have filled {_listed(new)} from {old} while an older release"
+        " was still writing. The values that it has missed would be lost.",
+        "Fill the rows that lack their value. Once there are none, confirm that with"
+        f" `stage = Stage.PRE_DEPLOY` in the class of {migration}.",
+        denial=denial_of(migration, old),
+        applied_copy=migration,
+    )
+
+
+def dropped_by_code(place: Place) -> Hazard:
+    """Return the hazard of SQL that drops a column or a table in use."""
+    return Hazard(
+        f"The old release still uses {place}.",
+        "Replace the SQL by RemoveField or DeleteModel. They are postponed, and meanwhile keep"
+        " required columns and foreign keys out of the way of the new release.",
+        lost=place,
+    )
+
+
+def denial_of(migration: Any, place: Place) -> str:
+    """Return the entry of `MIGRATION_DOES_NOT_COPY` for a copy from or into a place."""
+    return f"{migration}: {_listed([place])}"
+
+
+def _listed(places: Sequence[Place]) -> str:
+    return ", ".join(".".join(filter(None, place)) for place in places)
 
 
 def how_to_move(table: str) -> str:

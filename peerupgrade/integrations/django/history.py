@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import nullcontext
 from typing import Any
 
@@ -20,6 +20,7 @@ from peerupgrade.integrations.django.operations import (
     is_opaque,
     labels,
     overlap,
+    stage_of,
     subjects,
     targets,
 )
@@ -36,6 +37,36 @@ class History(MigrationLoader):
         ordered: All migrations, in the order in which Django applies them.
     """
 
+    def load_disk(self) -> None:
+        """Read the migrations, without each squashed one that is due and has lost a stage.
+
+        `squashmigrations` drops `stage` and `release`, so a postponed copy would run before the
+        deploy. The original migrations run instead, as they do if some of them are applied.
+        """
+        super().load_disk()
+        found = self.disk_migrations
+        staged = {
+            key: parts
+            for key, squashed in found.items()
+            if (parts := self.parts_of(squashed))
+            and any(stage_of(one) or getattr(one, "release", "") for one in parts)
+        }
+        if not staged or self.connection is None:
+            return
+        applied = MigrationRecorder(self.connection).applied_migrations()
+        for key, parts in staged.items():
+            # Nothing waits in an app that is new to the database.
+            if key[0] in dict(applied.keys()) and not any(key_of(one) in applied for one in parts):
+                del found[key]
+                for one in found.values():
+                    one.dependencies = _replaced(one.dependencies, key, parts)
+                    one.run_before = _replaced(one.run_before, key, parts)
+
+    def parts_of(self, squashed: Any) -> list[Any]:
+        """Return the migrations that a squashed one replaces, if this release has all of them."""
+        parts = [self.disk_migrations.get(tuple(part)) for part in squashed.replaces]
+        return parts if all(parts) else []
+
     def build_graph(self) -> None:
         """Read the migrations and the database."""
         super().build_graph()
@@ -49,8 +80,8 @@ class History(MigrationLoader):
         for key, squashed in self.replacements.items():
             # A squashed migration may omit a field that was added and removed. If that removal
             # still waits, the operations of the original migrations are used instead.
-            parts = [self.disk_migrations.get(tuple(part)) for part in squashed.replaces]
-            if key in self.graph.nodes and all(parts) and _waiting_in(parts):
+            parts = self.parts_of(squashed)
+            if key in self.graph.nodes and _waiting_in(parts):
                 squashed.operations = [one for part in parts for one in part.operations]
                 self._squashed_into |= dict.fromkeys(map(key_of, parts), key)
         self._find_reused_names()
@@ -69,7 +100,7 @@ class History(MigrationLoader):
 
     def _find_reused_names(self) -> None:
         """Note which subjects of each operation are changed or added again by later operations."""
-        steps = [(_original(one), m.app_label) for m in self.ordered for one in m.operations]
+        steps = [(original(one), m.app_label) for m in self.ordered for one in m.operations]
         relatives = {model for step in steps for model in inheriting(*step)}
         self._added_after: dict[int, set[Subject]] = {}
         self._changed_after: set[int] = set()
@@ -88,7 +119,7 @@ class History(MigrationLoader):
 
     def added_after(self, operation: Any) -> set[Subject]:
         """Return the subjects of an operation that later operations add as attributes again."""
-        return self._added_after[id(_original(operation))]
+        return self._added_after[id(original(operation))]
 
     def applied(self) -> list[Any]:
         """Return the migrations that the database has recorded, in order."""
@@ -107,12 +138,15 @@ class History(MigrationLoader):
         """Return the operations of applied migrations that have yet to run, in order."""
         return _waiting_in(self.applied())
 
-    def state(self, *, is_final: bool = False) -> Any:
-        """Return Django's state of the database: as it is, or as it will be when nothing waits."""
+    def state(self, *, is_final: bool = False, without: Container[Any] = ()) -> Any:
+        """Return Django's state of the database: as it is, or as it will be when nothing waits.
+
+        The migrations in `without` count as taken back.
+        """
         state = ProjectState(real_apps=self.unmigrated_apps)
-        for migration in self.applied():
+        for migration in (one for one in self.applied() if one not in without):
             for one in migration.operations:
-                (_original(one) if is_final else one).state_forwards(migration.app_label, state)
+                (original(one) if is_final else one).state_forwards(migration.app_label, state)
         return state
 
     def project_state(self, nodes: Any = None, at_end: bool = True) -> Any:
@@ -147,26 +181,28 @@ class History(MigrationLoader):
             return True
         return overlap(later.subjects, earlier.subjects) or self.may_affect(earlier, later.key)
 
-    def finish(self, operations: Sequence[Postponed], on_start: Callable[[Any], None]) -> None:
-        """Run waiting operations of one migration, in a transaction if the migration is atomic.
+    def finisher(self, operations: Sequence[Postponed]) -> Callable[[], None]:
+        """Return a function that runs waiting operations of one migration.
 
-        `on_start` is called with the migration before the database is touched.
+        It uses a transaction if the migration is atomic, and can then be repeated after a failure.
         """
         connection, migration = self.connection, operations[0].migration
         final = self._final = self._final or self.state(is_final=True)
         # Building the models takes seconds in a large project, so no table is locked meanwhile.
         steps = [(one, *self._states_around(one)) for one in operations]
-        on_start(migration)
-        with (
-            keeping_defaults(connection, set(map(table_of, final.models.values()))),
-            connection.schema_editor(atomic=migration.atomic) as editor,
-        ):
-            for one, before, after in steps:
-                with (
-                    transaction.atomic(connection.alias) if one.operation.atomic else nullcontext()
-                ):
-                    one.finish(editor, before, after, final)
-                    MigrationRecorder(connection).record_unapplied(*one.row)
+
+        def finish() -> None:
+            with (
+                keeping_defaults(connection, set(map(table_of, final.models.values()))),
+                connection.schema_editor(atomic=migration.atomic) as editor,
+            ):
+                for one, before, after in steps:
+                    is_atomic = one.operation.atomic
+                    with transaction.atomic(connection.alias) if is_atomic else nullcontext():
+                        one.finish(editor, before, after, final)
+                        MigrationRecorder(connection).record_unapplied(*one.row)
+
+        return finish
 
     def _states_around(self, operation: Postponed) -> tuple[Any, Any]:
         """Mark an operation as done, and return the states before and after that."""
@@ -213,8 +249,13 @@ def key_of(migration: Any) -> Key:
     return migration.app_label, migration.name
 
 
-def _original(operation: Any) -> Any:
+def original(operation: Any) -> Any:
+    """Return an operation as its author has written it, even if it is postponed."""
     return operation.operation if isinstance(operation, Postponed) else operation
+
+
+def _replaced(keys: Iterable[Key], squashed: Key, parts: list[Any]) -> list[Key]:
+    return [new for key in keys for new in (map(key_of, parts) if key == squashed else [key])]
 
 
 def _waiting_in(migrations: Iterable[Any]) -> list[Postponed]:

@@ -26,14 +26,14 @@ def _reasons(connection: Any, operation: Postponed, state: Any) -> Iterator[str]
             if is_current:
                 yield (
                     f"the role {role} may not alter the table {table}. Once the old release is"
-                    " gone, run `manage.py migrate` as the owner of that table"
+                    " gone, run `manage.py migrate --now` as the owner of that table"
                 )
         for link in replication(asking(connection), connection.ops.quote_name(table)):
             if link.kind == SUBSCRIPTION or operation.drops_required:
                 yield (
                     f"changing the table {table} could stop the replication by the {link}. Once"
                     " the old release is gone and the other database is ready for the change,"
-                    " run `manage.py migrate`"
+                    " run `manage.py migrate --now`"
                 )
 
 
@@ -49,7 +49,8 @@ def deploy_warnings(connection: Any, waiting: Sequence[Postponed], state: Any) -
         if roles := [role for role, is_own in mere_writers(connection, table) if not is_own]:
             yield (
                 f"If the application connects as {' or '.join(roles)}, it may not alter the table"
-                f" {table}. In that case, run `manage.py migrate` once the old release is gone."
+                f" {table}. In that case, run `manage.py migrate --now` once the old release is"
+                " gone."
             )
         for link in replication(ask, connection.ops.quote_name(table)):
             yield f"The table {table} is replicated by the {link}. Migrate the other side, too."

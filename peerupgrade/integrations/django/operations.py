@@ -44,8 +44,14 @@ def stage_of(migration: Any) -> str:
 
 def accepts_errors(migration: Any, operation: Any) -> bool:
     """Return whether the author lets an operation run even if it breaks the old release."""
-    override = getattr(settings, "MIGRATION_STAGES_OVERRIDE", {}).get(str(migration))
-    return BEFORE in (stage_of(migration), own_stage(operation), _name(override))
+    override = overridden_stages().get(str(migration))
+    return BEFORE in (stage_of(migration), own_stage(operation), override)
+
+
+def overridden_stages() -> dict[str, str]:
+    """Return the setting `MIGRATION_STAGES_OVERRIDE`, with the name of each stage."""
+    stages = getattr(settings, "MIGRATION_STAGES_OVERRIDE", {})
+    return {key: _name(stage) for key, stage in stages.items()}
 
 
 def denied_copies() -> list[str]:

@@ -1,7 +1,7 @@
 """Prepares the rows of removed relations for getting their constraints back.
 
 While a removal waits, the new release deletes rows without regard to the removed relations. Only
-data that plain `migrate` would already have dropped is changed here.
+data that Django alone would already have dropped is changed here.
 """
 
 # ruff: noqa: S608 - names are quoted

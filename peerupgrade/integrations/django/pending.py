@@ -301,7 +301,9 @@ def apply(database: str, key: Key) -> bool:
             # columns.
             if _overtaken(history, operations):  # mutant: newer table
                 return False
-            history.finish(operations, partial(limit_waits, connection, stack, "apply_start"))
+            finish = history.finisher(operations)
+            limit_waits(connection, stack, "apply_start", operations[0].migration)
+            finish()
         # With a target that is applied, Django would take back all later migrations.
         elif key not in history.applied_migrations and not is_installed():
             executor = MigrationExecutor(connection, partial(limit_waits, connection, stack))

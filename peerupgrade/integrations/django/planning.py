@@ -9,7 +9,7 @@ then has to run early, which harms the old release and takes the author's consen
 starts over with that knowledge, so that one attempt to deploy names every problem.
 
 A removal cannot wait if that would lose writes, or break the new release. It is then refused, too,
-and with the author's consent it runs at once, as with plain `migrate`.
+and with the author's consent it runs at once, as with Django alone.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, cached_property
 from typing import Any
 
 from django.core.exceptions import FieldError
@@ -25,11 +25,13 @@ from django.db import migrations
 
 from peerupgrade.integrations.django.copies import Code
 from peerupgrade.integrations.django.defaults import can_fill, has_db_default, keeping_defaults
+from peerupgrade.integrations.django.fills import Fills
 from peerupgrade.integrations.django.hazards import (
     HOW_TO_RENAME,
     Hazard,
     OldRelease,
     copied,
+    dropped_by_code,
     how_to_move,
     restricted,
 )
@@ -50,14 +52,17 @@ from peerupgrade.integrations.django.operations import (
     subjects,
 )
 from peerupgrade.integrations.django.postponed import Postponed, can_abandon
-from peerupgrade.integrations.django.schema import Place, Schema, place_of, schema_of, table_of
+from peerupgrade.integrations.django.schema import (
+    Place,
+    Schema,
+    freed_by,
+    place_of,
+    schema_of,
+    table_of,
+)
 
 _TABLE_RENAMES = (migrations.RenameModel, migrations.AlterModelTable)
 _UNEXAMINED = "Its effect on the old release was not examined."
-_MISSES_ROWS = (
-    f"{_UNEXAMINED} It misses the rows that the old release writes afterwards, unless its migration"
-    " has `stage = Stage.POST_DEPLOY`."
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +84,7 @@ class PlannedHazard:
 
 @dataclass(slots=True)
 class Deploy:
-    """What `migrate --pre-deploy` is going to do.
+    """What `migrate` is going to do while the old release runs.
 
     Attributes:
         findings: The hazards for the old release.
@@ -92,6 +97,11 @@ class Deploy:
     early: list[Postponed] = field(default_factory=list)
     tables: set[str] = field(default_factory=set)
     hastened: list[Postponed] = field(default_factory=list)
+
+    @property
+    def refused(self) -> list[PlannedHazard]:
+        """The findings that stop the deploy."""
+        return [one for one in self.findings if one.is_refused]
 
 
 def plan_deploy(history: History, due: Sequence[Any]) -> Deploy:
@@ -121,6 +131,14 @@ def plan_deploy(history: History, due: Sequence[Any]) -> Deploy:
         {place.table for place in rehearsal.old.places},
         rehearsal.hastened,
     )
+
+
+def can_wait_instead(connection: Any, due: Sequence[Any], late: Sequence[Any]) -> bool:
+    """Return whether a deploy is accepted if some of its migrations get the stage POST_DEPLOY."""
+    history = History(connection)  # a plan changes the migrations that it is made from
+    for migration in late:
+        history.graph.nodes[key_of(migration)].stage = AFTER
+    return not plan_deploy(history, [history.graph.nodes[key_of(one)] for one in due]).refused
 
 
 class _NeedError(Exception):
@@ -183,6 +201,12 @@ class _Rehearsal:
             if isinstance(one, migrations.DeleteModel)
         }
         self._code = cache(Code)
+        self._fills = Fills(history, self._code)
+
+    @cached_property
+    def _models(self) -> Any:
+        """The models of the new release, in Django's state."""
+        return self._history.project_state().models
 
     def _schema_of(self, state: Any, ignored: Sequence[str] = ()) -> Schema:
         return schema_of(state.apps, self._history.connection, ignored)
@@ -196,6 +220,7 @@ class _Rehearsal:
             if type(operation).__name__ == "PostAddField":
                 continue  # this operation of django-syzygy would drop a default that must stay
             postponed = self._postpone(migration, label, operation)
+            missed = self._missed_earlier(migration.app_label, operation)
             if postponed and (hazards := self._hasten(postponed)) is not None:
                 self.hastened.append(postponed)
                 postponed = None
@@ -203,10 +228,21 @@ class _Rehearsal:
                 hazards = self._step(migration, operation, postponed)
             if not postponed:
                 self._done.append((migration, operation))
-            findings += [PlannedHazard(migration, operation, hazard) for hazard in hazards]
+            findings += [PlannedHazard(migration, operation, one) for one in (*hazards, *missed)]
             planned.append(postponed or operation)
         self.findings += [one for one in findings if not self._is_undone(one)]
         return planned
+
+    def _missed_earlier(self, app: str, operation: Any) -> list[Hazard]:
+        """Return the hazards of a removal that the copies of earlier deploys have left behind."""
+        found: list[Hazard] = []
+        for one in flattened(operation):
+            if isinstance(one, REMOVALS) and freed_by(one, app, self._state) & self.old.places:
+                name = one.name if isinstance(one, migrations.RemoveField) else ""
+                # A model that moves to another app is deleted only in the state.
+                if name or one is operation:
+                    found += self._fills.before_removal(self._model(app, one), name, self._models)
+        return list(dict.fromkeys(found))
 
     def _hasten(self, one: Postponed) -> list[Hazard] | None:
         """If an operation cannot wait after all, rehearse it now, and return its hazards."""
@@ -302,7 +338,8 @@ class _Rehearsal:
             return postponed
         if not is_late and own_stage(operation) != AFTER:
             return None
-        if self._only_drops_default(migration.app_label, operation):
+        app = migration.app_label
+        if self._only_drops_default(app, operation) or self._is_needed(app, operation):
             return None
         if (
             is_opaque(operation)
@@ -311,6 +348,20 @@ class _Rehearsal:
         ):
             return Postponed(migration, label, operation, is_prepared=False)
         return None
+
+    def _is_needed(self, app: str, operation: Any) -> bool:
+        """Return whether an operation adds a table or a column that the new release selects.
+
+        Such an operation does not wait with its migration. So the stage alone is enough to make a
+        migration safe that adds a field and fills it, even if it belongs to a package.
+        """
+        if isinstance(operation, migrations.AddField):
+            model = self._models.get((app, operation.model_name_lower))
+            is_mapped = model is not None and operation.name in model.fields
+        else:
+            is_created = isinstance(operation, migrations.CreateModel)
+            is_mapped = is_created and (app, operation.name_lower) in self._models
+        return is_mapped and not self._is_awaited(app, operation)
 
     def _model(self, app: str, operation: Any) -> Any:
         name = getattr(operation, "model_name", None) or getattr(operation, "name", None) or ""
@@ -349,7 +400,7 @@ class _Rehearsal:
             return is_used and old.null and not (new.null or new.many_to_many or new.primary_key)
         # A primary key cannot allow NULL, so its removal can wait only if the whole model goes.
         if old.primary_key:
-            return is_used and (app, model.name_lower) not in self._history.project_state().models
+            return is_used and (app, model.name_lower) not in self._models
         return is_used and can_abandon(old)
 
     def _only_drops_default(self, app: str, operation: Any) -> bool:
@@ -381,12 +432,25 @@ class _Rehearsal:
             if needed:
                 raise _NeedError(self._history, migration, operation, needed)
             if is_opaque(operation) and self._may_touch_old_tables(migration):
-                hazards.append(Hazard(_UNEXAMINED if is_noop(operation) else _MISSES_ROWS))
+                hazards += self._of_code(migration, operation, hazards)
         if postponed:
             if postponed.is_not_null and not can_fill(operation.field):
                 hazards.append(Hazard("It has no default, so it will fail while any row has NULL."))
             self.waiting.append(postponed)
         return hazards
+
+    def _of_code(self, migration: Any, operation: Any, known: list[Hazard]) -> list[Hazard]:
+        """Return the hazards of code or SQL that Django's state does not show."""
+        dropped = set(self._code(operation).dropped())
+        lost = {one for one in self.old.places if Place(*map(str.lower, one)) in dropped}
+        self.old.places -= lost
+        hazards = [dropped_by_code(one) for one in sorted(lost - {one.lost for one in known})]
+        # Once a table has lost a column, the old release's writes fail, so none of them is missed.
+        broken = {Place(one.table) for one in self._initial.places.keys() - self.old.places}
+        if new := self._schema.places.keys() - self._initial.places.keys() - self.old.places:
+            written = self.old.places - broken
+            hazards += self._fills.of_new_columns(migration, operation, self._state, written, new)
+        return hazards or [Hazard(_UNEXAMINED)]
 
     def _needed_for_clash(self, message: str) -> Postponed | None:
         removals = (one for one in self.waiting if isinstance(one.operation, REMOVALS))

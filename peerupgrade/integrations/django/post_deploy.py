@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.contractions import ContractionLimits, Wait
 from peerupgrade.errors import ConfigError, DataError, VersionError
-from peerupgrade.integrations.django.admission import check_models
+from peerupgrade.integrations.django.admission import check_deploy, check_models
 from peerupgrade.integrations.django.connections import in_database_thread
 from peerupgrade.integrations.django.pending import (
     Migration,
@@ -40,7 +40,9 @@ from peerupgrade.integrations.django.pending import (
     removed_but_mapped,
     unattended,
 )
-from peerupgrade.runtime.life.catching_up import read_contraction_limits
+from peerupgrade.integrations.django.usage import note_node, record_cluster
+from peerupgrade.integrations.occupancy import generation_of
+from peerupgrade.runtime.life.late_contractions import read_contraction_limits
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
 
@@ -64,6 +66,8 @@ class PostDeploy:
         self.fingerprint = ""
         self._next_fill_s = 0.0
         self._unfilled: Wait | None = None
+        self._recorded_generation: str | None = None
+        note_node(alias, node)
 
     async def register(self) -> None:
         """Add the hooks and the database to the node. Only at its start is Django surely set up."""
@@ -102,17 +106,35 @@ class PostDeploy:
         return None
 
     async def prepare(self, acting: Version | None) -> None:
-        """Raise `RefusedError` if the models do not fit the database, at any acting version."""
+        """Raise `RefusedError` if the release does not fit the database, at any acting version."""
         if self._node.settings.standalone:
             return
         try:
             async with asyncio.timeout(_CHECK_S):
-                await in_database_thread(check_models, self._alias)
+                lacks_migrations = await in_database_thread(check_models, self._alias)
+            # The database has answered. A large project takes longer to rehearse its migrations.
+            if lacks_migrations:
+                await in_database_thread(check_deploy, self._alias)
+            await self._record_cluster()
         except (DatabaseError, TimeoutError) as error:  # Django starts without its database, too
             _log.warning("The database %r was not checked: %r", self._alias, error)
 
+    async def _record_cluster(self) -> None:
+        """Tell plain `migrate` that the cluster uses the database. `catch_up` tries again."""
+        generation, cluster = generation_of(self._node), self._node.settings.cluster
+        if generation == self._recorded_generation:
+            return
+        try:
+            async with asyncio.timeout(_CHECK_S):
+                await in_database_thread(record_cluster, self._alias, cluster, generation)
+        except (DatabaseError, TimeoutError) as error:  # another member may create the same table
+            _log.debug("The cluster was not recorded in the database %r: %r", self._alias, error)
+        else:
+            self._recorded_generation = generation
+
     async def catch_up(self, limits: ContractionLimits) -> Wait | None:
         """Run the due migrations that no hook will run, once the cluster allows it."""
+        await self._record_cluster()
         pending = await in_database_thread(read_pending, self._alias)
         installed = internals_of(self._node).membership.config.installed
         due, waits = [], [await self._fill(pending, limits)]
@@ -126,7 +148,7 @@ class PostDeploy:
                 waits.append(_named(migration, Wait(reason, needs_operator=True)))
             # The operator has skipped this migration on purpose, so it must not run unasked.
             elif (release, self.name) in limits.skipped:  # mutant: skipped migration
-                reason = "its hook was skipped. Apply it with `manage.py migrate`"
+                reason = "its hook was skipped. Apply it with `manage.py migrate --now`"
                 waits.append(_named(migration, Wait(reason, needs_operator=True)))
             # A migration that names no release may belong to the installed version.
             elif release is None and limits.data < installed:

@@ -29,7 +29,7 @@ from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.utils import resolve_relation
 
 from peerupgrade.integrations.django.catalog import asking, casualties
-from peerupgrade.integrations.django.defaults import has_db_default
+from peerupgrade.integrations.django.defaults import can_fill
 from peerupgrade.integrations.django.hazards import restricted
 from peerupgrade.integrations.django.operations import Subject, subjects, targets
 from peerupgrade.integrations.django.schema import Place, freed_by, place_of, table_of
@@ -99,8 +99,8 @@ class Postponed(Operation):
 
     def database_forwards(self, app_label: str, editor: Any, before: Any, after: Any) -> None:
         """Run the preparation, and record that the operation waits."""
-        if self.is_not_null and self.refuses_null:
-            self._check_rows(editor, before, after)
+        if problem := self.unfillable_rows(editor.connection, before):
+            raise CommandError(problem)
         if steps := self._preparation(before):
             if editor.connection.vendor == "postgresql":
                 editor.connection.check_constraints()  # pending checks would forbid ALTER TABLE
@@ -124,17 +124,23 @@ class Postponed(Operation):
         field = before.apps.get_model(*self.model)._meta.get_field(self.operation.name)
         return None if field.many_to_many else field
 
-    def _check_rows(self, editor: Any, before: Any, after: Any) -> None:
-        """Fail where plain `migrate` would, so that no release starts on rows it cannot use."""
-        _, field = self._required_field(after)
-        if has_db_default(field) or editor.effective_default(field) is not None:
-            return
-        if self.has_null(editor.connection, before):
-            place = place_of(before.models[self.model], field.name)
-            raise CommandError(
-                f"{self} makes the field required, but some rows have NULL in {place}."
-                " Give the field a default in this migration, or fill those rows first."
-            )
+    def unfillable_rows(self, connection: Any, before: Any) -> str:
+        """Say why Django alone would fail to make the field required; "" if it would not.
+
+        No release should start on rows that it cannot use.
+        """
+        if not (self.is_not_null and self.refuses_null):
+            return ""
+        model = before.models.get(self.model)
+        if model is None or self.operation.name not in model.fields:
+            return ""  # an earlier migration that is not applied yet adds the field
+        if can_fill(self.operation.field) or not self.has_null(connection, before):
+            return ""
+        return (
+            f"{self} makes the field required, but some rows have NULL in"
+            f" {place_of(model, self.operation.name)}. Give the field a default in this migration,"
+            " or fill those rows first."
+        )
 
     def database_backwards(self, app_label: str, editor: Any, after: Any, before: Any) -> None:
         """Take the preparation back."""

@@ -42,7 +42,7 @@ def views(connection: Any, place: Place) -> Iterator[str]:
 def keeping_hand_made(editor: Any, dropped: set[Place]) -> Iterator[None]:
     """Carry these objects through Django's rebuild of a table, except for those of a dropped place.
 
-    Plain `migrate` would not rebuild the table at this moment, and perhaps not at all.
+    Django alone would not rebuild the table at this moment, and perhaps not at all.
     """
     connection, kept = editor.connection, []
     if connection.vendor != "sqlite":

@@ -26,6 +26,7 @@ from peerupgrade.integrations.django.executor import Executor
 from peerupgrade.integrations.django.history import History
 from peerupgrade.integrations.django.obstacles import deploy_warnings
 from peerupgrade.integrations.django.postponed import ROW_PREFIX
+from peerupgrade.integrations.django.usage import Occasion
 
 # The databases that this process has locked. A nested `migrate` must not wait for their locks.
 _locked: set[object] = set()
@@ -34,7 +35,7 @@ _locked: set[object] = set()
 class _Migrate(django_migrate.Command):
     """The part that django-syzygy calls in one process, once `--quorum` is reached."""
 
-    def handle(self, *args: Any, is_pre_deploy: bool, **options: Any) -> None:
+    def handle(self, *args: Any, is_pre_deploy: bool, is_now: bool, **options: Any) -> None:
         connection = connections[options["database"]]
         if is_pre_deploy and connection.vendor not in VENDORS:
             raise CommandError(
@@ -47,14 +48,15 @@ class _Migrate(django_migrate.Command):
         needs_lock = (locks_row or connection.vendor == "postgresql") and not is_reading
         original = django_migrate.MigrationExecutor  # Django offers no other way to replace it
         executors = []
+        occasion = Occasion(connection, is_pre_deploy=is_pre_deploy, is_now=is_now)
 
         def executor(*given: Any) -> Executor:
-            settings = {"is_pre_deploy": is_pre_deploy, "is_fake": options["fake"]}
+            settings = {"occasion": occasion, "is_fake": options["fake"]}
             executors.append(Executor(*given, **settings, warn=self._warn))
             return executors[-1]
 
         def check_executor(**_: object) -> None:
-            if is_pre_deploy and not executors:
+            if not executors and occasion.postpones:
                 raise CommandError(
                     f"The command in {type(self).__module__} has its own MigrationExecutor, which"
                     " would postpone nothing. Let it use the executor of Django's `migrate`."
@@ -69,7 +71,7 @@ class _Migrate(django_migrate.Command):
             django_migrate.MigrationExecutor = original
             pre_migrate.disconnect(check_executor)
         if options["verbosity"]:
-            self._list_waiting(connection)
+            self._list_waiting(connection, occasion)
 
     def _warn(self, line: str) -> None:
         self.stdout.write(escape_control_characters(line), self.style.WARNING)
@@ -96,7 +98,7 @@ class _Migrate(django_migrate.Command):
             time.sleep(2)
         yield
 
-    def _list_waiting(self, connection: Any) -> None:
+    def _list_waiting(self, connection: Any, occasion: Occasion) -> None:
         if not (rows := _waiting_rows(connection)):
             return
         history = History(connection)
@@ -106,6 +108,8 @@ class _Migrate(django_migrate.Command):
             foreign = f"{app.removeprefix(ROW_PREFIX)} ({name.rpartition(' #')[0]})"
             line = known.get((app, name), f"{foreign}, which only another release can run")
             self.stdout.write(f"  {line}")
+        if explanation := occasion.explanation:
+            self.stdout.write(explanation)
         for warning in deploy_warnings(connection, history.waiting(), history.state()):
             self._warn(warning)
 
@@ -129,9 +133,22 @@ class Command(syzygy_migrate.Command, _Migrate):
         # without our executor.
         return super().__new__(type("Command", (cls, hidden), {"__module__": hidden.__module__}))
 
+    def add_arguments(self, parser: Any) -> None:
+        """Add the option `--now`."""
+        super().add_arguments(parser)
+        parser.add_argument(
+            "--now",
+            action="store_true",
+            dest="is_now",
+            help="Run every operation at once, including those that wait, even if a member of the"
+            " cluster is running. Use it only once the old release is gone for good.",
+        )
+
     def handle(self, *args: Any, **options: Any) -> None:
         """Run the command. django-syzygy must not trim the plan, so it is not told the stage."""
         is_pre_deploy = options.pop("stage") is Stage.PRE_DEPLOY
+        if is_pre_deploy and options["is_now"]:
+            raise CommandError("--pre-deploy postpones what --now runs at once. Give only one.")
         super().handle(*args, stage=Stage.POST_DEPLOY, is_pre_deploy=is_pre_deploy, **options)
 
 
