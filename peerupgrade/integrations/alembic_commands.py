@@ -7,6 +7,8 @@ others still have the earlier release. So the command then
   and as due in the table `peerupgrade_revisions`; `Schema` runs them later. Only a new database
   gets them at once.
 - fills the columns of `replace_column`.
+- refuses any other removal, and a fill of a new column, while a member may be using the database.
+  That also holds in a project without such revisions. `-x now=true` overrules it.
 - changes nothing if a later release has already added to the database's schema.
 - reads the target `head` as `heads`, because a contraction may end a branch of its own. So does
   `alembic stamp`.
@@ -19,8 +21,8 @@ Theory of operation: Alembic loads its plugins in every project of an environmen
 of SQLAlchemy, and has no hook for its commands. So `setup` wraps one public method,
 `MigrationContext.run_migrations`. Only if the project has a revision of ours does the wrapper take
 a lock, and replace three private methods of that command's `ScriptDirectory` object. Any other
-project runs as if peerupgrade were absent, unless its database shows that a later release of the
-project has such revisions.
+project runs as if peerupgrade were absent, unless its database shows that a cluster has used it, or
+that a later release of the project has such revisions.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ from peerupgrade.integrations.sql.labels import (
     label,
     wrong_label,
 )
-from peerupgrade.integrations.sql.ledger import DUE, OWN_TABLES, Ledger, Note, clusters
+from peerupgrade.integrations.sql.ledger import DUE, FENCE, OWN_TABLES, Ledger, Note, clusters
 from peerupgrade.tricks.alembic_hooks import wrap_run_migrations, wrap_with_first_directory
 
 if TYPE_CHECKING:  # this module is imported while Alembic is still being imported
@@ -57,6 +59,8 @@ if TYPE_CHECKING:  # this module is imported while Alembic is still being import
     from alembic.runtime.plugins import Plugin
     from alembic.script import Script, ScriptDirectory
     from sqlalchemy import Connection
+
+    from peerupgrade.integrations.sql.users import Users
 
 log = logging.getLogger("alembic.runtime.migration")  # shown by Alembic's own configuration
 
@@ -138,44 +142,46 @@ def _prepare_command(context: MigrationContext, stack: ExitStack) -> _Command:
             stack.callback(own.pop, name, None)
         own[name] = partial(steps, context, scripts, getattr(scripts, name))
 
+    connection = _connection(context)
     if is_ours:
         _require_known_alembic()
         replace("_upgrade_revs", partial(_upgrade_steps, command.afterwards))
         replace("_downgrade_revs", partial(_downgrade_steps, command.afterwards))
         replace("_stamp_revs", _stamp_steps)
-        connection = _connection(context)
         if connection is not None:
             from peerupgrade.integrations.sql.lock import exclusive
             from peerupgrade.integrations.sql.pooler import unprepared
             from peerupgrade.integrations.sql.privileges import explaining_denials
-            from peerupgrade.integrations.sql.table_locks import repeating
 
             stack.enter_context(explaining_denials(connection.engine.url))
             stack.enter_context(unprepared(connection.connection))
             stack.enter_context(exclusive(connection))
-            if _repeats_as_a_whole(context, scripts, connection):
-                command.run = partial(repeating, connection, enter=command.afterwards.clear)
+    if connection is not None and _repeats_as_a_whole(context, connection, is_ours=is_ours):
+        from peerupgrade.integrations.sql.table_locks import repeating
+
+        command.run = partial(repeating, connection, enter=command.afterwards.clear)
     with suppress(AttributeError, TypeError):
         replace("_upgrade_revs", _without_wrong_labels)
         replace("_upgrade_revs", _no_steps_if_ahead)
+        if not is_ours:
+            replace("_upgrade_revs", _guarded_steps)
     return command
 
 
 def _repeats_as_a_whole(
-    context: MigrationContext, scripts: ScriptDirectory, connection: Connection
+    context: MigrationContext, connection: Connection, *, is_ours: bool
 ) -> bool:
     """Return True if all revisions must be repeated together when a table is locked.
 
-    That is so if the caller owns the transaction, and a revision replaces or removes a column. Such
-    a change can then release its locks only by rolling back the earlier revisions, too.
+    That is so if they share one transaction. A revision can then release its locks only by rolling
+    back the earlier revisions, too.
     """
+    if connection.dialect.name != "postgresql" or not (is_ours or _has_met_a_node(connection)):
+        return False
     from peerupgrade.integrations.sql.transactions import is_autocommit, may_commit
 
-    if may_commit(context) or is_autocommit(connection):
-        return False
-    return any(
-        footprint_of(one).uses_helpers for one in filter(is_labelled, scripts.walk_revisions())
-    )
+    is_shared = context.impl.transactional_ddl and not context.opts.get("transaction_per_migration")
+    return (is_shared or not may_commit(context)) and not is_autocommit(connection)
 
 
 @contextmanager
@@ -239,10 +245,64 @@ def _upgrade_steps(
     from peerupgrade.integrations.sql.steps import Steps
 
     steps = usual(_all_heads(scripts, destination), current_rev)
-    adapter = Steps(context, scripts, is_new=not current_rev and not _has_tables(context, steps))
+    is_new = not current_rev and not _has_tables(context, steps)
+    adapter = Steps(context, scripts, _users(context, is_labelled=True), is_new=is_new)
     adapter.upgrading(steps)
     afterwards.append(adapter.fill)
     return steps
+
+
+def _guarded_steps(
+    context: MigrationContext,
+    _scripts: ScriptDirectory,
+    usual: Callable[..., list[RevisionStep]],
+    /,
+    *args: Any,
+    **options: Any,
+) -> list[RevisionStep]:
+    """Protect the members of a cluster in a project that has no label yet."""
+    steps, connection = usual(*args, **options), _connection(context)
+    is_needed = False
+    with suppress(Exception):  # whatever fails here must not stop a project
+        # Only on PostgreSQL is there more to do than what the source of the revisions shows.
+        if connection is not None and steps:
+            is_needed = connection.dialect.name == "postgresql" or any(
+                one.removed
+                or one.drops_unknown
+                or any(name.column for name in one.added)
+                or (one.added and {"select", "query"} & (one.words | one.calls))  # may be a copy
+                for one in (footprint_of(step.revision) for step in steps)
+            )
+    if is_needed and connection is not None and _has_met_a_node(connection):
+        from peerupgrade.integrations.sql.overlap import guard
+        from peerupgrade.integrations.sql.privileges import explaining_denials
+        from peerupgrade.integrations.sql.steps import note_copies
+
+        users = _users(context, is_labelled=False)
+        assert users is not None
+        with explaining_denials(connection.engine.url):
+            guard(connection, steps, users)
+            note_copies(context, connection, steps)
+    return steps
+
+
+def _has_met_a_node(connection: Connection) -> bool:
+    return inspect(connection).has_table(FENCE.name)
+
+
+def _users(context: MigrationContext, *, is_labelled: bool) -> Users | None:
+    from peerupgrade.integrations.sql.users import Users
+
+    if (connection := _connection(context)) is None:
+        return None
+    is_now = not {"", "true", "1", "yes"}.isdisjoint(_x_values(context, "now"))
+    return Users(connection, known="" if is_now else None, is_labelled=is_labelled)
+
+
+def _x_values(context: MigrationContext, name: str) -> list[str]:
+    """Return the values of the options `-x name=value`."""
+    given = getattr(getattr(context.config, "cmd_opts", None), "x", None) or ()
+    return [value.lower() for key, _, value in (one.partition("=") for one in given) if key == name]
 
 
 def _has_tables(context: MigrationContext, steps: list[RevisionStep]) -> bool:
@@ -349,8 +409,8 @@ def _downgrade_steps(
     from peerupgrade.integrations.sql.steps import Steps
 
     steps = usual(destination, current_rev)
-    adapter = Steps(context, scripts)
-    adapter.downgrading(steps)
+    adapter = Steps(context, scripts, _users(context, is_labelled=True))
+    adapter.downgrading(steps, _x_values(context, "lossy"))
     afterwards.append(adapter.validate)
     return steps
 

@@ -1,7 +1,6 @@
 """Expand and contract, on a real PostgreSQL server and a cluster in memory."""
 
 import io
-import re
 import subprocess
 import sys
 from contextlib import nullcontext
@@ -23,7 +22,6 @@ from peerupgrade.errors import ConfigError, RefusedError
 from peerupgrade.integrations import alembic_commands
 from peerupgrade.integrations.alembic import Schema
 from peerupgrade.integrations.sql import fence, ledger
-from tests.guide.blocks import PAGES
 from tests.support.guide import programs
 from tests.support.postgres import IS_INSTALLED, postgres
 from tests.support.waiting import wait_until
@@ -434,11 +432,10 @@ def upgrade():
 
 
 def test_the_backfill_of_the_guide_cannot_be_skipped(engine, tmp_path):
-    line = re.search("Write `(.*?)` in the first later revision", PAGES["sql"].read_text())[1]
     (versions := tmp_path / "versions").mkdir()
     for name in ("add_cents", "drop_balance"):
         (versions / f"{name}.py").write_text(programs()[name])
-    (versions / "later.py").write_text(LATER + line)
+    (versions / "later.py").write_text(LATER)
     with engine.begin() as connection:
         connection.execute(text("CREATE TABLE accounts AS SELECT 1 AS id, '7.50' AS balance"))
     with pytest.raises(CommandError, match="deploy the release that added drop_balance"):

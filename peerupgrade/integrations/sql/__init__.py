@@ -7,6 +7,8 @@ queries, alerts               SQL as text, and warnings that are always shown
 sqlstates, privileges         what the errors of the database mean
 steps, autogenerate           what Alembic's commands do differently
 columns/                      `replace_column` and `remove_column`
+overlap, fills, users, tables what must not run beside a release, and whether one is running
+overtaking                    what must not run before a due contraction
 copies, removals              what a postponed removal would lose, or drop along with it
 models                        what the ORM maps
 backfills, backfill_record    what the nodes fill

@@ -9,7 +9,7 @@ from alembic.operations import ops
 
 from peerupgrade.base.reading.footprint import Footprint, Name
 from peerupgrade.integrations.sql.ledger import Ledger
-from peerupgrade.integrations.sql.steps import due_footprint
+from peerupgrade.integrations.sql.overtaking import due_footprint
 
 if TYPE_CHECKING:
     from alembic.script import ScriptDirectory

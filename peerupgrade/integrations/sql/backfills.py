@@ -128,7 +128,7 @@ class Registered:
         latency.set_baseline()
         try:
             while True:
-                rows, began_s = pace.share_documents, time.perf_counter()
+                rows, began_s = pace.batch_documents, time.perf_counter()
                 last = await in_thread(self._batch, engine, fence, first, rows)
                 if last is None:
                     return
@@ -151,7 +151,7 @@ class Registered:
             if saved == COMPLETE:
                 return None
             last = self.fill(connection, first if saved is None else decode_json(saved), rows)
-            progress = COMPLETE if last is None else encode_json(last, keeps_types=True)
+            progress = COMPLETE if last is None else encode_json(last)
             ledger.write(connection, Note.BACKFILL, self.release, progress, self.name)
             masters = ledger.masters(connection)
             backfill_record.note_masters(connection, self.release, masters, self.name)

@@ -31,7 +31,8 @@ from peerupgrade.integrations.sql.labels import CONTRACT
 from peerupgrade.integrations.sql.ledger import Ledger, Note
 from peerupgrade.integrations.sql.lock import exclusive
 from peerupgrade.integrations.sql.models import MappedColumn, allows_null, existing, mapped_columns
-from peerupgrade.integrations.sql.steps import OF_CONTRACTION, dependency, due_footprint
+from peerupgrade.integrations.sql.overtaking import dependency, due_footprint
+from peerupgrade.integrations.sql.steps import OF_CONTRACTION
 from peerupgrade.integrations.sql.table_locks import briefly, repeating
 
 _log = logging.getLogger("peerupgrade")
@@ -92,10 +93,13 @@ class Contractions:
             timing = self._timing_wait(connection, revision, known, limits) if limits else None
             if wait := self._obstacle(revision, known) or timing:
                 return wait
-            is_hand_written = revision.phase == CONTRACT
-            reason = (
-                removals.obstacle(connection, revision.script, known) if is_hand_written else ""
-            )
+            if revision.phase != CONTRACT:
+                return None
+            reason = removals.obstacle(connection, revision.script, known)
+            if not reason and not known.named(Note.BACKFILL, revision.release):
+                change = (one for one in self._history.revisions if one.release == revision.release)
+                expansions = [one.footprint for one in change if one.phase != CONTRACT]
+                reason = removals.unfilled(connection, revision.script, expansions)
             return Wait(reason, needs_operator=True) if reason else None
 
     def run(self, revision: Revision, fence: Fence) -> Wait | None:

@@ -15,7 +15,7 @@ from peerupgrade.integrations.sql.history import Revision
 from peerupgrade.integrations.sql.labels import CONTRACT
 from peerupgrade.integrations.sql.old_columns import OldColumns
 from peerupgrade.integrations.sql.privileges import explaining_denials
-from peerupgrade.runtime.life.catching_up import read_contraction_limits
+from peerupgrade.runtime.life.late_contractions import read_contraction_limits
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.databases import Database
 

@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING
 from peerupgrade.base.reading.footprint import Footprint, Name
 from peerupgrade.base.reading.sql_texts import UNKNOWN
 from peerupgrade.errors import ConfigError
-from peerupgrade.integrations.sql.alerts import alert
 from peerupgrade.integrations.sql.columns.statements import has_word
 from peerupgrade.integrations.sql.columns.waivers import Waivers, waiver
 from peerupgrade.integrations.sql.labels import CONTRACT, footprint_of, label
@@ -30,52 +29,69 @@ if TYPE_CHECKING:
 _DEFINITION = re.compile(r"\s*(alter|drop|grant|revoke|comment|create(?!( \w+)? table))\b")
 _WRITE = re.compile(r"\b(update\b.*\bset|into|create\b.*\btable\b.*\bas \(?(select|table|with))\b")
 _WRITING_CALLS = {"update", "insert", "bulk_insert", "add", "add_all", "merge", "flush", "commit"}
+_UPDATE = re.compile(r"\bupdate\b.*\bset\b")
 _TRIGGER = re.compile(r"\bcreate (?:\w+ )*?trigger .*?\bon (?:\w+\.)?(\w+)")
 _TARGET = re.compile(r"\binto [\w.]+ ?(\((?!select)[^)]*\))?")
 _ASSIGNED = re.compile(r"(?:\bset |, ?)(\w+) ?=(?![^(]*\))")
 _ALL_COLUMNS = re.compile(r"(select |returning |, ?|\.)\*|\b(as|^ *) table\b")
 
 
-def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
-    """Raise `ConfigError` if a pending revision removes what the same deploy has copied."""
+def check(
+    scripts: ScriptDirectory, pending: Sequence[Script], earlier: Sequence[Script] = ()
+) -> None:
+    """Raise `ConfigError` if a pending revision removes what the same deploy has copied.
+
+    `earlier` are revisions of other deploys whose copies may have missed writes, too.
+    """
     footprint = cache(footprint_of)
     for script in pending:
         (release, phase), own = label(script), footprint(script)
-        if not (names := _given_up(own) if phase == CONTRACT else own.released):
+        if not (names := given_up(own) if phase == CONTRACT else own.released):
             continue
         deploy = {
-            one.revision: footprint(one)
+            one: footprint(one)
             for one in scripts.walk_revisions()
-            if (one in pending or label(one)[0] == release) and label(one)[1] != CONTRACT
+            if one in pending or one in earlier or label(one)[0] == release
+            if label(one)[1] != CONTRACT
         }
         for name in sorted(names):
-            if phase == CONTRACT and _overwrites(own, name):
-                alert(
-                    "Revision %s copies %s only when the new release has run for a while, so it may"
-                    " overwrite newer values. Use replace_column, or a trigger and a backfill.",
-                    *(script.revision, name),
-                )
-            is_synced = any(_syncs(one, name) for one in deploy.values())
-            keys = (key for key, one in deploy.items() if _copies(one, name))
-            found = " and ".join(f"revision {key} copies {name}" for key in keys)
-            if found and not is_synced and not Waivers.of(script).may_lose(name):
-                raise ConfigError(
+            if Waivers.of(script).may_lose(name) or any(
+                syncs(one, name) for one in deploy.values()
+            ):
+                continue
+            found = " and ".join(
+                f"revision {one.revision} copies {name}"
+                for one, done in deploy.items()
+                if copies(done, name) and not (one in earlier and Waivers.of(one).lossy)
+            )
+            if found:
+                problem = (
                     f"{found}, but the previous release keeps writing there, and those values"
-                    " would be lost when the cluster drops it",
-                    hint="use replace_column, or a trigger and a backfill (see `peerupgrade guide"
-                    f" sql`); if no such write matters, write {waiver('lossy', name)} at the top"
-                    f" of revision {script.revision}",
+                    " would be lost when the cluster drops it"
                 )
+            elif phase == CONTRACT and _overwrites(own, name):
+                problem = (
+                    f"revision {script.revision} copies {name} only when the new release has run"
+                    " for a while, so it may overwrite newer values"
+                )
+            else:
+                continue
+            raise ConfigError(
+                problem,
+                hint="use replace_column, or a trigger and a backfill (see `peerupgrade guide"
+                f" sql`); if no such write matters, write {waiver('lossy', name)} at the top"
+                f" of revision {script.revision}",
+            )
 
 
-def _given_up(contraction: Footprint) -> set[Name]:
+def given_up(contraction: Footprint) -> set[Name]:
     """Return the tables and columns that a contraction removes, even if it reuses their names."""
     # A contraction that copies the values itself, as when it rebuilds a table, loses no writes.
-    replaced = {name for name in contraction.dropped if not _copies(contraction, name)}
+    replaced = {name for name in contraction.dropped if not copies(contraction, name)}
     return (contraction.lost - contraction.renamed) | replaced
 
 
-def _syncs(revision: Footprint, name: Name) -> bool:
+def syncs(revision: Footprint, name: Name) -> bool:
     """Return True if the revision has a trigger that may pass on later writes to `name`."""
     table = name.table.rpartition(".")[2]
     tables = {found for one in revision.statements for found in _TRIGGER.findall(one)}
@@ -90,16 +106,31 @@ def _syncs(revision: Footprint, name: Name) -> bool:
 
 
 def _overwrites(revision: Footprint, name: Name) -> bool:
-    """Return True if a revision copies `name` into existing rows."""
+    """Return True if a revision copies `name` over values that existing rows may have."""
+    added = {one.column for one in revision.added}
+    updates = [one for one in revision.statements if _UPDATE.search(one) and _reads(one, name)]
+    for statement in updates:
+        condition = statement.rpartition(" where ")[2]
+        empty = set() if " or " in condition else set(re.findall(r"(\w+) is null", condition))
+        if set(_ASSIGNED.findall(statement)) - added - empty - {name.column}:
+            return True
     verbs = {statement.partition(" ")[0] for statement in revision.statements}
-    return "update" in revision.sql_words | revision.calls | verbs and _copies(revision, name)
+    is_updating = "update" in revision.sql_words | revision.calls | verbs
+    is_into_new = bool(revision.assigned) and revision.assigned <= added
+    return not updates and not is_into_new and is_updating and copies(revision, name)
 
 
-def _copies(revision: Footprint, name: Name) -> bool:
+def writes_rows(revision: Footprint) -> bool:
+    """Return True if a revision inserts or updates rows."""
+    statements = (one for one in revision.statements if not _DEFINITION.match(one))
+    return any(map(_WRITE.search, statements)) or bool(revision.calls & _WRITING_CALLS)
+
+
+def copies(revision: Footprint, name: Name) -> bool:
     """Return True if a revision writes rows, and reads the column or table `name`."""
-    statements = [one for one in revision.statements if not _DEFINITION.match(one)]
-    if not (any(map(_WRITE.search, statements)) or revision.calls & _WRITING_CALLS):
+    if not writes_rows(revision):
         return False
+    statements = [one for one in revision.statements if not _DEFINITION.match(one)]
     if name.column:
         is_read = name.column in revision.attributes
     else:
@@ -107,6 +138,16 @@ def _copies(revision: Footprint, name: Name) -> bool:
     table = name.table.rpartition(".")[2]
     is_read_in_python = is_read and table in revision.words | revision.declared_words
     return is_read_in_python or any(_reads(statement, name) for statement in statements)
+
+
+def writes_to(revision: Footprint, name: Name) -> bool:
+    """Return True if a revision itself, and not its trigger, writes to a column or a table."""
+    table = re.escape(name.table.rpartition(".")[2])
+    start = re.compile(rf"(update|insert into) (\w+\.)?{table}\b")
+    return (name.column in revision.assigned and revision.mentions(Name(name.table))) or any(
+        start.match(one) and "new." not in one and name.column in {"", *_ASSIGNED.findall(one)}
+        for one in revision.statements
+    )
 
 
 def _reads(statement: str, name: Name) -> bool:

@@ -34,6 +34,7 @@ from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.contractions import ContractionLimits, Wait
 from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.integrations.occupancy import generation_of
 from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.ahead import check_ahead, check_models, report_early
 from peerupgrade.integrations.sql.backfills import Registered
@@ -49,6 +50,7 @@ from peerupgrade.integrations.sql.ledger import COMPLETE, Filling, Ledger, Note
 from peerupgrade.integrations.sql.lock import OF_NODE, exclusive
 from peerupgrade.integrations.sql.mere_command import is_mere_command
 from peerupgrade.integrations.sql.privileges import denial, explaining_denials
+from peerupgrade.integrations.sql.users import IDLE_NODES
 from peerupgrade.runtime.collections.latency import LatencyMeter
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
@@ -73,6 +75,7 @@ class SqlDatabase:
 
     def __init__(self, node: Node, engine: sa.Engine, history: History, name: str) -> None:
         self._node, self._engine, self._history, self.name = node, engine, history, name
+        IDLE_NODES.setdefault(node, set()).add(engine.url.database)
         self._contractions = Contractions(engine, history)
         self._contractor = Contractor(node, engine, self._contractions, self)
         self.backfills: list[Registered] = []
@@ -120,6 +123,8 @@ class SqlDatabase:
         lifetime = internals_of(self._node).process.lifetime
         if self._checked_lifetime is not lifetime:
             self._checked_lifetime, self._is_command = lifetime, is_mere_command()
+            if not self._is_command:
+                IDLE_NODES.pop(self._node, None)
 
     @property
     def _is_server(self) -> bool:
@@ -145,10 +150,10 @@ class SqlDatabase:
 
     async def prepare(self, acting: Version | None) -> None:
         """Give the database what this process needs to serve."""
+        self._detect_command()
         if self._node.settings.standalone:
             await self._prepare_standalone(acting)
             return
-        self._detect_command()
         self._prepared = internals_of(self._node).process.lifetime, acting
         patience_s = (self._node.settings.start_timeout_s or inf) if self._is_server else 0
         if (state := await self._state_at_start(patience_s)) is not None:
@@ -156,10 +161,18 @@ class SqlDatabase:
                 with suppress(SQLAlchemyError):  # an outage of the database must not fail the start
                     await self._connected(partial(check_models, self._history, state))
             check_ahead(self._node, self._history, state, acting)
-            for wait in await self._provide_columns(
-                await self._await_expansions(state, acting), acting
-            ):
+            await self._check_pending(state)
+            if self._unfinished(state, acting):
+                await self._check_pending(state := await self._await_expansions(state, acting))
+            for wait in await self._provide_columns(state, acting):
                 _log.error("%s: %s.", self._node.settings.name, wait.reason)
+
+    async def _check_pending(self, state: State) -> None:
+        if self._is_server:
+            with suppress(SQLAlchemyError):  # an outage of the database must not fail the start
+                await self._connected(
+                    partial(self._history.check_pending, state=state, node=self._node)
+                )
 
     async def switch(self, version: str, _previous: str | None) -> None:
         """Prepare the database again before a node that has started switches to another version."""
@@ -277,6 +290,7 @@ class SqlDatabase:
             return []
         try:
             await in_thread(self._fence().create, self._engine)
+            await self._note_generation(state)
             await in_thread(self._contractions.note_models, state, self._node.settings.name)
         except SQLAlchemyError as error:
             _log.warning(
@@ -293,6 +307,11 @@ class SqlDatabase:
                 await asyncio.sleep(1)
                 state = await self._state()
             return await self._fill_needed(state, acting)
+
+    async def _note_generation(self, state: State) -> None:
+        cluster, generation = self._node.settings.cluster, generation_of(self._node)
+        if generation and generation != state.ledger.get(Note.GENERATION, cluster):
+            await self._write(Note.GENERATION, cluster, generation)
 
     async def _fill_needed(self, state: State, acting: Version | None) -> list[Wait]:
         """Fill the columns that this release uses, and return what needs an operator."""
@@ -373,7 +392,7 @@ class SqlDatabase:
             connection.info[OF_NODE] = True
             with exclusive(connection):
                 for revision in missing:
-                    self._history.apply(connection, revision.id, fence)
+                    self._history.apply(connection, revision.id, fence, self._node)
                 own = (revision.id for revision in self._history.revisions)
                 fill_all(context, work.unfilled(Ledger.read(connection), own), pause)
 
@@ -415,7 +434,7 @@ class SqlDatabase:
         return hook
 
     async def _apply(self, revision: Revision, fence: Fence) -> None:
-        await self._connected(partial(self._history.apply, revision=revision.id, fence=fence))
+        await self._connected(lambda own: self._history.apply(own, revision.id, fence, self._node))
 
     async def expand(self, revisions: Sequence[Revision], hook: StepContext) -> None:
         """Apply the expansions of a version before the acting version rises to it."""
@@ -475,7 +494,8 @@ class SqlDatabase:
 
     async def catch_up(self, limits: ContractionLimits) -> Wait | None:
         """Run the due contractions that no hook will run, and return the most urgent wait."""
-        if not self._history.revisions:
+        # Even without labels, a node must have recorded that its cluster uses the database.
+        if not self._history.revisions and not self._is_unchecked:
             return None
         with explaining_denials(self._engine.url):
             state, acting = await self._state(), internals_of(self._node).membership.operating

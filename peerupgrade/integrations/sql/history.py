@@ -14,16 +14,21 @@ import sqlalchemy as sa
 from alembic.operations import Operations
 from alembic.runtime.migration import MigrationContext, MigrationStep, RevisionStep
 from alembic.script import Script, ScriptDirectory
+from alembic.util import CommandError
 
 from peerupgrade.adapters.threads import unpatched
 from peerupgrade.base.reading.footprint import Footprint
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
-from peerupgrade.errors import ConfigError, VersionError
+from peerupgrade.errors import ConfigError, RefusedError, VersionError
+from peerupgrade.integrations.sql import overtaking
 from peerupgrade.integrations.sql.fence import Fence
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, footprint_of, label
 from peerupgrade.integrations.sql.ledger import DUE, Ledger, clusters, masters
-from peerupgrade.integrations.sql.steps import Steps
+from peerupgrade.integrations.sql.overlap import Overlap
+from peerupgrade.integrations.sql.steps import Steps, check_copies
+from peerupgrade.integrations.sql.users import Users
+from peerupgrade.runtime.node import Node
 
 # The lock for `alembic.op`, by process id. A forked child needs its own, because it may have
 # inherited the parent's lock in the locked state.
@@ -190,16 +195,47 @@ class History:
             known, set(self.ancestry(own)), foreign, clusters(connection), masters(connection)
         )
 
-    def apply(self, connection: sa.Connection, revision: str, fence: Fence) -> None:
+    def check_pending(self, connection: sa.Connection, state: State, node: Node) -> None:
+        """Raise `RefusedError` if `alembic upgrade` would refuse the revisions of this release.
+
+        Such a release would lack its new columns, or write to columns that are dropped or
+        overwritten later.
+        """
+        if not state.applied or state.foreign:
+            return
+        pending = [one for one in reversed(self._all.values()) if one.revision not in state.applied]
+        users = Users(connection, node)
+        try:
+            for number, script in enumerate(pending):
+                if label(script)[1] != CONTRACT:
+                    overtaking.check(self._scripts, script, state.ledger, pending[:number])
+            check_copies(self._scripts, pending, state.ledger, users)
+            Overlap(connection, pending, users).check()
+        except (CommandError, ConfigError) as error:
+            raise RefusedError(
+                f"this release does not serve, because its revisions are refused: {error}"
+            ) from None
+
+    def apply(
+        self, connection: sa.Connection, revision: str, fence: Fence, node: Node | None = None
+    ) -> None:
         """Do what `alembic upgrade REVISION` does in an existing database, but behind the fence."""
         while revision not in self.state(connection).applied:
             connection.rollback()  # Alembic begins a transaction for each revision
             with suppress(_AlreadyAppliedError):
-                self._upgrade(connection, revision, fence)
+                self._upgrade(connection, revision, fence, node)
                 break
         connection.rollback()
 
-    def _upgrade(self, connection: sa.Connection, revision: str, fence: Fence) -> None:
+    def _upgrade(
+        self, connection: sa.Connection, revision: str, fence: Fence, node: Node | None
+    ) -> None:
+        # A node applies a contraction only once the previous release is gone. The hook before a
+        # raise, which has an epoch, runs while all members still use the old columns.
+        is_late = label(self._all[revision])[1] == CONTRACT
+        running = None if fence.epoch is None else f"the cluster {fence.cluster!r} is running"
+        users = Users(connection, node, known="" if is_late or fence.cluster is None else running)
+
         def begin(step: str) -> None:
             fence.enter(connection)
             if step in self.state(connection).applied:
@@ -212,7 +248,7 @@ class History:
             applied, known = set(self.ancestry(heads)), self._scripts.revision_map
             missing = (name for name in self.ancestry([revision]) if name not in applied)
             steps = [MigrationStep.upgrade_from_script(known, self._all[name]) for name in missing]
-            Steps(context, self._scripts).upgrading(steps, begin)
+            Steps(context, self._scripts, users).upgrading(steps, begin, waits=not is_late)
             return steps
 
         # The fence is entered again at the end of each revision, because an `autocommit_block` may

@@ -52,10 +52,12 @@ OWN_TABLES = frozenset(_TABLES.tables)
 class Note(StrEnum):
     """The kinds of notes in the ledger.
 
-    A note has a subject, a name and a value. The subject of the first four kinds is a release, and
-    that of the others is a revision. Below, "by ..." says what the name is, followed by the value.
+    A note has a subject, a name and a value. The subject of the first kind is a cluster, that of
+    the next four a release, and that of the others a revision. Below, "by ..." says what the name
+    is, followed by the value.
     """
 
+    GENERATION = "generation"  # tells the cluster from others of the same name
     RELEASE = "release"  # a `Filling`
     BACKFILL = "backfill"  # by name: its last key as JSON, or `COMPLETE`
     # By backfill, or without a name for all: the epochs whose work is fully recorded.
@@ -151,6 +153,13 @@ def phases(connection: Connection) -> dict[str, str]:
 def clusters(connection: Connection) -> set[str]:
     """Return the clusters that have a fence in a database."""
     return {row.cluster for row in _rows(connection, FENCE)}
+
+
+def generations(connection: Connection) -> dict[str, str]:
+    """Return the generation of each cluster that has a fence; "" if no node has noted it."""
+    names = clusters(connection)
+    known = Ledger.read(connection) if names else Ledger({}, {})
+    return {name: known.get(Note.GENERATION, name) or "" for name in names}
 
 
 def masters(connection: Connection) -> set[str]:

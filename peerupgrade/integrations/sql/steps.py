@@ -1,14 +1,9 @@
-"""Wraps Alembic's migration steps, so that they postpone contractions and update the ledger.
-
-A postponed contraction counts as applied in `alembic_version`, so any revision can follow it. Later
-revisions "overtake" it, which means that they run before it does. A revision is refused instead if
-it changes the same table or column.
-"""
+"""Wraps Alembic's migration steps, so that they postpone contractions and update the ledger."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any
@@ -17,15 +12,20 @@ import sqlalchemy as sa
 from alembic.util import CommandError, to_tuple
 
 from peerupgrade.base.reading.footprint import Footprint, Name
-from peerupgrade.integrations.sql import backfill_record, copies, ledger, removals
+from peerupgrade.errors import ConfigError
+from peerupgrade.integrations.sql import backfill_record, copies, ledger, overtaking, removals
 from peerupgrade.integrations.sql.columns import dropping, filling, reverting, work
 from peerupgrade.integrations.sql.columns.change import ColumnChange, changes_of
 from peerupgrade.integrations.sql.columns.expansion import RUNNING, Running
 from peerupgrade.integrations.sql.columns.waivers import Waivers
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, footprint_of, label
 from peerupgrade.integrations.sql.ledger import DUE, Filling, Ledger, Note
-from peerupgrade.integrations.sql.table_locks import briefly
+from peerupgrade.integrations.sql.overlap import guard
+from peerupgrade.integrations.sql.privileges import explaining_denials
+from peerupgrade.integrations.sql.table_locks import briefly, limited
+from peerupgrade.integrations.sql.tables import Tables
 from peerupgrade.integrations.sql.transactions import committed, include_ddl, may_commit
+from peerupgrade.integrations.sql.users import Users
 
 if TYPE_CHECKING:
     from alembic.runtime.migration import MigrationContext, RevisionStep
@@ -45,53 +45,101 @@ OF_CONTRACTION = (
 )
 
 
-def due_footprint(script: Script, known: Ledger) -> Footprint:
-    """Return what is left to do of a revision that is a contraction, or has changed columns."""
-    if label(script)[1] == CONTRACT:
-        return footprint_of(script)
-    left = Footprint()
-    for change in changes_of(known, script.revision):
-        left.removed.add(change.old_name)
-        if not change.is_filled:
-            left.added |= {Name.of(index.name) for index in change.new_indexes}
-        if change.new:
-            left.altered.add(change.new_name)
-        left.words |= {change.table.lower(), change.old.lower(), change.new.lower()}
-    return left
+def check_copies(
+    scripts: ScriptDirectory, pending: Sequence[Script], known: Ledger, users: Users | None
+) -> None:
+    """Raise `ConfigError` if a pending revision would drop writes that a copy has missed."""
+    if not pending:
+        return
+    # Only a revision that has run in an existing database has noted its parents, unless it has a
+    # label. Its release is then noted as needing no backfill.
+    earlier = [
+        one
+        for one in scripts.walk_revisions()
+        if known.get(Note.PARENTS, one.revision) is not None
+        if known.get(Note.RELEASE, label(one)[0]) != Filling.NEEDLESS and footprint_of(one).added
+    ]
+    copies.check(scripts, pending)
+    # An operator who stops all members for each deploy has missed no writes.
+    try:
+        copies.check(scripts, pending, earlier)
+    except ConfigError:
+        if users is not None and users.reason_for(is_labelled=True):
+            raise
 
 
-def dependency(script: Script, own: Footprint, earlier: Script, known: Ledger) -> str:
-    """Say why a revision cannot overtake a due contraction; "" if it can."""
-    if label(earlier)[1] == CONTRACT and earlier.revision in to_tuple(script.dependencies, ()):
-        return "it names that revision in depends_on"
-    left = due_footprint(earlier, known)
-    # The triggers of a replaced column need its type, its default and NOT NULL as they are.
-    clash = own.clash_with(left) or min(own.altered & left.altered, default=None)
-    return "" if clash is None else f"both concern {clash}"
+def note_copies(
+    context: MigrationContext, connection: sa.Connection, steps: Sequence[RevisionStep]
+) -> None:
+    """In a project without labels, note the revisions that copy from an existing table.
+
+    The first label may be that of the contraction which drops the original, and `check_copies` must
+    find those revisions then.
+    """
+
+    def run(script: Script, upgrade: Callable[..., None], /, **options: Any) -> None:
+        upgrade(**options)
+        with explaining_denials(connection.engine.url):
+            ledger.create(context, connection)
+            _note_parents(context, script)
+
+    for step in steps:
+        own = footprint_of(step.revision)
+        if own.added and not own.lost and copies.writes_rows(own):
+            tables = Tables.read(connection, own.words).columns
+            names = (Name(table, column) for table in tables for column in ("", *tables[table]))
+            if any(copies.copies(own, name) for name in names):
+                noting = partial(run, step.revision, step.migration_fn)
+                step.migration_fn = wraps(step.migration_fn)(noting)  # Alembic logs the name
+
+
+def _note_parents(context: MigrationContext, script: Script) -> None:
+    parents = (*to_tuple(script.down_revision, ()), *to_tuple(script.dependencies, ()))
+    ledger.write(context, Note.PARENTS, script.revision, "\n".join(parents))
 
 
 class Steps:
-    """Adapts the steps of one command. In a new database, nothing is postponed."""
+    """Adapts the steps of one command. In a new database, nothing is postponed.
+
+    `users` is None if the command only prints SQL.
+    """
 
     def __init__(
-        self, context: MigrationContext, scripts: ScriptDirectory, *, is_new: bool = False
+        self,
+        context: MigrationContext,
+        scripts: ScriptDirectory,
+        users: Users | None,
+        *,
+        is_new: bool = False,
     ) -> None:
         self._context, self._scripts, self._is_new = context, scripts, is_new
+        self._users = users
         self._connection = None if context.as_sql else context.connection
         self._has_locks = False  # whether the previous step has changed a column
+        self._waits, self._lossy = True, Waivers(frozenset(), frozenset())
         self._reverted: list[ColumnChange] = []
 
     def _ledger(self) -> Ledger:
         return Ledger({}, {}) if self._connection is None else Ledger.read(self._connection)
 
     def upgrading(
-        self, steps: Sequence[RevisionStep], enter: Callable[[str], None] = lambda _: None
+        self,
+        steps: Sequence[RevisionStep],
+        enter: Callable[[str], None] = lambda _: None,
+        *,
+        waits: bool = True,
     ) -> None:
-        """Adapt the steps of an upgrade. `enter` is called with the revision before each."""
+        """Adapt the steps of an upgrade. `enter` is called with the revision before each.
+
+        `waits` is False if the cluster is about to run the contractions that the steps mark.
+        """
+        self._waits, pending = waits, [step.revision for step in steps]
         if not self._is_new:
             # If the drop of a copied column waits, the old release's writes after the copy are
             # lost.
-            copies.check(self._scripts, [step.revision for step in steps])  # mutant: SQL copy
+            check_copies(self._scripts, pending, self._ledger(), self._users)  # mutant: SQL copy
+            if self._connection is not None and self._users is not None:
+                guard(self._connection, steps, self._users)
         for step in steps:
             if label(step.revision)[1] or not self._is_new:
                 run = partial(self._upgrade, step.revision, step.migration_fn, enter)
@@ -112,11 +160,12 @@ class Steps:
         ledger.create(context, self._connection)
         # Running the contraction now would break the programs that still have the old release.
         if phase == CONTRACT and not self._is_new:  # mutant: postpone
+            if self._connection is not None:
+                if self._waits:
+                    self._check_wait(self._connection, script)
+                removals.mark(self._connection, script)
             message = "Revision %s is left to the cluster: it runs once all nodes act at %s"
             log.info(message, revision, release)
-            self._warn_of_not_null(script, own)
-            if self._connection is not None:
-                removals.mark(self._connection, script)
             phase = DUE
         else:
             with self._overtaking(script, own):
@@ -130,8 +179,7 @@ class Steps:
         # With this note, an older release can trace the revision back to one that it knows. A
         # revision without a label gets none if it removes something.
         if phase or not own.lost:
-            parents = (*to_tuple(script.down_revision, ()), *to_tuple(script.dependencies, ()))
-            ledger.write(context, Note.PARENTS, revision, "\n".join(parents))
+            _note_parents(context, script)
 
     def _note_expansion(self, script: Script) -> None:
         context, release = self._context, label(script)[0]
@@ -179,7 +227,7 @@ class Steps:
 
     def _run(self, script: Script, function: Callable[[], None], *, reverts: bool = False) -> None:
         """Call the `upgrade` or the `downgrade` of a revision."""
-        running = Running(self._context, script, self._is_new, reverts)
+        running = Running(self._context, script, self._is_new, reverts, self._lossy)
         if self._connection is not None and not reverts:
             running.watch(self._connection)
         token = RUNNING.set(running if label(script)[1] == EXPAND else None)
@@ -195,15 +243,7 @@ class Steps:
     def _overtaking(self, script: Script, own: Footprint) -> Iterator[None]:
         """Let a revision run before the due contractions, or refuse it."""
         known = self._ledger()
-        ancestors = self._scripts.iterate_revisions(script.revision, "base", inclusive=True)
-        due = [earlier for earlier in ancestors if known.is_due(earlier.revision)]
-        for earlier in due:
-            # The postponed contraction could remove or undo what this revision changes.
-            if reason := dependency(script, own, earlier, known):  # mutant: reused name
-                raise CommandError(
-                    f"Revision {script.revision} cannot run before the cluster has finished"
-                    f" revision {earlier.revision}, because {reason}. {_remedy(earlier)}"
-                )
+        due = overtaking.check(self._scripts, script, known)
         unfilled = work.unfilled(known, (earlier.revision for earlier in due))
         needed = [one for one in unfilled if own.mentions(one[1].new_name) or not own.is_complete]
         # The revision may read new columns, which would otherwise still be empty.
@@ -214,25 +254,14 @@ class Steps:
             if due and isinstance(error, sa.exc.DBAPIError):
                 error.add_note(
                     f"Revision {script.revision} may depend on revision {due[0].revision}, which"
-                    f" the cluster has not finished yet. {_remedy(due[0])}"
+                    f" the cluster has not finished yet. {overtaking.remedy(due[0])}"
                 )
             raise
 
-    def _warn_of_not_null(self, script: Script, own: Footprint) -> None:
-        """Warn of a NOT NULL column that a contraction drops without any expansion before it."""
-        release = label(script)[0]
-        if self._connection is None or (release, EXPAND) in map(
-            label, self._scripts.walk_revisions()
-        ):
-            return
-        inspector = sa.inspect(self._connection)
-        for name in sorted(own.lost):
-            if name.column and name in _required_columns(inspector, name.table):
-                log.warning(
-                    "%s stays NOT NULL until then, so a release that no longer writes it cannot"
-                    " insert rows. Use remove_column with a default instead.",
-                    name,
-                )
+    def _check_wait(self, connection: sa.Connection, script: Script) -> None:
+        wanted = (label(script)[0], EXPAND)
+        expansions = [one for one in self._scripts.walk_revisions() if label(one) == wanted]
+        removals.check_wait(connection, script, list(map(footprint_of, expansions)))
 
     def fill(self) -> None:
         """Fill new columns at the end of an upgrade, unless that would keep their tables locked."""
@@ -255,8 +284,12 @@ class Steps:
         if was_idle:  # Alembic would not commit a later command in a transaction that was left open
             self._connection.commit()
 
-    def downgrading(self, steps: Sequence[RevisionStep]) -> None:
-        """Adapt the steps of a downgrade, so that it reverts only what has run."""
+    def downgrading(self, steps: Sequence[RevisionStep], lossy: Collection[str]) -> None:
+        """Adapt the steps of a downgrade, so that it reverts only what has run.
+
+        `lossy` are the new columns of which the operator lets it lose values.
+        """
+        known, self._lossy = self._ledger(), Waivers(frozenset(lossy), frozenset())
         for step in steps:
             script = step.revision
             is_postponed = label(script)[1] == CONTRACT or footprint_of(script).uses_helpers
@@ -266,6 +299,8 @@ class Steps:
                     " database knows whether the cluster has run it: run this downgrade without"
                     " --sql"
                 )
+            if self._users is not None:
+                reverting.check_lockout(known, script.revision, self._users)
             run = partial(self._downgrade, script, step.migration_fn)
             step.migration_fn = wraps(step.migration_fn)(run)
 
@@ -278,10 +313,12 @@ class Steps:
             known.named(kind, revision) for kind in (Note.COLUMN, Note.DROPPED, Note.RETURNING)
         )
         run = partial(self._run, script, partial(downgrade, **options), reverts=True)
-        if connection is not None and has_changes:
+        if connection is None:
+            run()
+        elif has_changes:
             self._revert(connection, revision, run)
         elif known.phases.get(revision) != DUE:
-            run()
+            limited(connection, run)
         ledger.set_phase(context, revision, "")
         ledger.erase(context, revision, Note.PARENTS, Note.TAKEN, *OF_CONTRACTION)
         if phase == EXPAND:
@@ -299,12 +336,11 @@ class Steps:
 
         known = self._ledger()
         if known.get(Note.DOWNGRADED, revision) is None:
-            reverting.report_lockout(connection, revision)
-            # The new columns are about to be dropped, so this is the last chance to warn of losses.
-            reverting.report_losses(self._context, connection, revision)
+            # The new columns are about to be dropped, so this is the last chance to keep values.
+            reverting.check_losses(self._context, connection, revision, self._lossy)
             include_ddl(connection)
             briefly(connection, begin)
-        reverting.finish(self._context, connection, revision)
+        reverting.finish(self._context, connection, revision, self._lossy)
         ledger.erase(connection, revision, Note.DOWNGRADED)
         self._reverted += changes_of(known, revision)
 
@@ -317,30 +353,6 @@ class Steps:
             )
 
 
-def _required_columns(inspector: sa.Inspector, table: str) -> set[Name]:
-    """Return the columns for which an insert must give a value.
-
-    `table` comes from a footprint, so it is in lower case and may begin with a schema. The database
-    would not find it by that name.
-    """
-    schemas = inspector.get_schema_names() if "." in table else []
-    return {
-        Name.of(found, column["name"], schema)
-        for schema in (None, *(one for one in schemas if table.startswith(f"{one.lower()}.")))
-        for found in inspector.get_table_names(schema)
-        if Name.of(found, schema=schema).table == table
-        for column in inspector.get_columns(found, schema)
-        if not column["nullable"] and not column["default"]
-    }
-
-
 def _may_have_backfills(expansion: Script) -> bool:
     footprint = footprint_of(expansion)
     return bool(footprint.added) or not footprint.uses_helpers
-
-
-def _remedy(due: Script) -> str:
-    return (
-        f"First deploy the release that added {due.revision}, without the later revision, and let"
-        " the cluster finish it. Even a database that is catching up cannot skip that release."
-    )

@@ -13,6 +13,9 @@ Merely repeating would fail forever in two situations:
   for our first. So a repetition locks all tables at its start, beginning with the table whose lock
   it failed to get. Requests may also use both orders, so it first watches for a moment in which all
   tables are free.
+
+A hand-written revision takes locks that we do not know in advance. Each of its statements may wait
+a little longer than `deadlock_timeout`, and the revision is repeated in the same way.
 """
 
 from __future__ import annotations
@@ -39,6 +42,7 @@ EVERYTHING, WRITES, _VACUUM = "ACCESS EXCLUSIVE", "SHARE ROW EXCLUSIVE", "SHARE 
 # Attempts use these limits in rotation. The longest one is for tables with slow requests.
 _LIMITS_S = (0.3, 0.3, 0.8)
 _LIMIT_MIN_S, _PAUSE_S, _HOLD_S = 0.02, 0.7, 1.0
+_HAND_WRITTEN_S = 2
 _TABLE = re.compile(r'\s*(?:LOCK|ALTER) TABLE (?!IF |ONLY )((?:"[^"]+"|[\w.])+)', re.IGNORECASE)
 _MAY_LOCK = "SELECT has_table_privilege(to_regclass(:table), 'UPDATE')"
 _DEADLOCK_MS = "SELECT setting::int FROM pg_settings WHERE name = 'deadlock_timeout'"
@@ -73,6 +77,7 @@ class _Attempt:
     limit_s: float
     tables: dict[str, str]  # the mode for each table, in the order in which to lock them
     began_s: float | None = None  # since when the application may have been waiting
+    is_hand_written: bool = False
     held: set[tuple[str, str]] = field(default_factory=set)
 
     def run(self, sql: str) -> Any:
@@ -142,6 +147,28 @@ def briefly(connection: sa.Connection, work: Callable[[], _T]) -> _T:
     return repeating(connection, lambda: briefly(connection, work))
 
 
+def limited(connection: sa.Connection, work: Callable[[], _T]) -> _T:
+    """Run hand-written statements with a limit on each lock wait, and repeat them if one ends.
+
+    A `lock_timeout` that the project has chosen stays in force instead.
+    """
+    if connection.dialect.name != "postgresql" or is_autocommit(connection):
+        return work()
+    is_repeated = (outer := _running(connection)) is not None and outer.tables  # that sets a limit
+    if not is_repeated and connection.exec_driver_sql("SHOW lock_timeout").scalar_one() != "0":
+        return work()
+
+    def run() -> _T:
+        attempt = _ATTEMPTS[connection]
+        attempt.is_hand_written = True
+        attempt.run(f"SET LOCAL lock_timeout = '{_HAND_WRITTEN_S}s'")
+        result = work()
+        attempt.run("SET LOCAL lock_timeout = 0")
+        return result
+
+    return run() if outer else repeating(connection, run)
+
+
 def repeating(
     connection: sa.Connection,
     work: Callable[[], _T],
@@ -171,7 +198,7 @@ def repeating(
             break
         except BaseException as error:
             may_repeat = attempt.roll_back("ROLLBACK" if commits else "ROLLBACK TO attempt")
-            is_ours = attempt.began_s is not None or bool(tables)
+            is_ours = attempt.began_s is not None or attempt.is_hand_written or bool(tables)
             if not (isinstance(error, DBAPIError) and sqlstate(error) in LOCKED and is_ours):
                 raise
             if missed := _TABLE.match(error.statement or ""):
@@ -188,7 +215,9 @@ def repeating(
             _ATTEMPTS.pop(connection, None)
         if number % 10 == 0:
             tell_wait(connection, f"other transactions that use {what}")
-        attempt.run(f"SELECT pg_sleep({_PAUSE_S})")  # unlike time.sleep, it blocks no event loop
+        # The application gets as long to recover as it may have waited.
+        pause_s = _PAUSE_S * (3 if attempt.is_hand_written else 1)
+        attempt.run(f"SELECT pg_sleep({pause_s})")  # unlike time.sleep, it blocks no event loop
     if commits:
         attempt.run("COMMIT")
     elif attempt.began_s is not None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+from argparse import Namespace
 from copy import copy
 
 import pytest
@@ -88,8 +89,8 @@ class Project:
         if upgrade:
             self.upgrade()
 
-    def alembic(self, name, *arguments):
-        config = Config(attributes=self.given)
+    def alembic(self, name, *arguments, x=()):
+        config = Config(attributes=self.given, cmd_opts=Namespace(x=list(x)))
         config.set_main_option("script_location", str(self.directory))
         getattr(command, name)(config, *arguments)
 

@@ -9,6 +9,8 @@ import sqlalchemy as sa
 
 from peerupgrade import Node, Settings
 from peerupgrade.core.messages.requests import SetHold, SkipMigration
+from peerupgrade.core.model.migration_notes import Migration
+from peerupgrade.core.raising.migration_orders import MigrationOrder
 from peerupgrade.errors import ConfigError, RefusedError, UnavailableError
 from peerupgrade.integrations.alembic import Schema
 from peerupgrade.integrations.sql.contractor import Contractor
@@ -366,6 +368,10 @@ async def test_a_backfill_without_a_gate_that_is_renamed_holds_back_the_raise(sh
     await shop.cluster.advance(seconds=10)
     assert (shop.batches, node.is_active("cents")) == ([None, 1], False)
     shop.project.sql(re.search("`(UPDATE.*?)`", await shop.why())[1])
+    await shop.cluster.advance(seconds=10)
+    assert "'fill' must run before cents, but no running member has it" in await shop.why()
+    former = Migration(node.scheme.parse("cents"), "fill")
+    await node.operations.run_command(MigrationOrder(former, is_done=True, by="ann"))
     await node.wait_migrated("cents")
     assert shop.batches == [None, 1]
 

@@ -161,15 +161,14 @@ def test_a_node_with_grants_on_single_tables_is_told_what_to_grant(project, capl
 
 
 @postgresql
-@pytest.mark.parametrize("action", ["", "ON DELETE RESTRICT DEFERRABLE", "ON DELETE CASCADE"])
+@pytest.mark.parametrize("action", ["", "ON DELETE RESTRICT DEFERRABLE"])
 @pytest.mark.parametrize("default", [None, "0"])
-def test_the_parent_of_a_removed_foreign_key_can_be_deleted(project, action, default, caplog):
+def test_the_parent_of_a_removed_foreign_key_can_be_deleted(project, action, default):
     keys = "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'f'"
     project.sql("CREATE TABLE bank (id int PRIMARY KEY); INSERT INTO bank VALUES (7)")
     project.begin(f"integer {'NOT NULL' * bool(default)} REFERENCES bank {action}")
     before = project.sql(keys)
     project.change(f"remove_column('account', 'euros', default={default!r})")
-    assert ("no longer deletes" in caplog.text) == ("CASCADE" in action)
     project.alembic("downgrade", "first")
     assert project.sql(keys) == before
     project.upgrade()
@@ -184,10 +183,25 @@ def test_the_parent_of_a_removed_foreign_key_can_be_deleted(project, action, def
 
 
 @postgresql
+@pytest.mark.parametrize("action", ["ON DELETE CASCADE", "ON UPDATE CASCADE DEFAULT 7"])
+def test_a_removal_does_not_end_a_cascade(project, action):
+    project.sql("CREATE TABLE bank (id int PRIMARY KEY); INSERT INTO bank VALUES (7)")
+    project.begin(f"integer REFERENCES bank {action}")
+    with pytest.raises(ConfigError, match=f"would end the {action[:17]}") as refusal:
+        project.change("remove_column('account', 'euros')")
+    project.sql("DELETE FROM bank" if "DELETE" in action else "UPDATE bank SET id = 8")
+    assert (7,) not in project.sql("SELECT euros FROM account")
+    project.head = "first"
+    project.change(re.search("`(.*)`", str(refusal.value))[1], "remove_column('account', 'euros')")
+    project.finish()
+    assert project.columns() == {"fax"}
+
+
+@postgresql
 def test_a_downgrade_after_the_drop_says_how_to_restore_a_foreign_key(project, caplog):
     keys = "SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'f'"
     project.sql("CREATE TABLE bank (id int PRIMARY KEY); INSERT INTO bank VALUES (7)")
-    project.begin("integer REFERENCES bank ON DELETE CASCADE")
+    project.begin("integer REFERENCES bank ON DELETE RESTRICT")
     before = project.sql(keys)
     project.change("remove_column('account', 'euros')")
     project.finish()

@@ -1,5 +1,7 @@
 """Alembic's commands with a straight history, in which revisions follow a due contraction."""
 
+import re
+
 import pytest
 import sqlalchemy as sa
 from alembic.util import CommandError
@@ -124,11 +126,41 @@ def test_a_release_alone_is_half_a_label_only_in_the_database_of_a_cluster(proje
     assert project.columns() == {"euros"}
 
 
-def test_a_contraction_of_a_required_column_gets_a_warning(project, caplog):
+@pytest.mark.parametrize("is_skipped", [False, True], ids=["one deploy later", "skipped"])
+@pytest.mark.parametrize(
+    ("line", "is_refused"),
+    [
+        ("UPDATE account SET fax = cents", True),
+        ("UPDATE account SET cents = cents * 10", True),
+        ("op.alter_column('account', 'cents', new_column_name='sum')", True),
+        ("replace_column('account', 'cents', 'sum')", True),
+        ("CREATE INDEX by_cents ON account (cents)", False),
+        ("UPDATE account SET fax = ''", False),
+    ],
+)
+def test_a_revision_does_not_use_a_column_before_its_backfill(
+    project, line, is_refused, is_skipped
+):
+    project.begin()
+    project.add("add", "ALTER TABLE account ADD cents integer", expand="cents")
+    project.add("drop", "ALTER TABLE account DROP euros", contract="cents")
+    if not is_skipped:
+        project.upgrade()
+    project.add("late", line, **({"expand": "sum"} if "replace" in line else {}))
+    if is_refused:
+        with pytest.raises(CommandError, match="backfill of cents may have yet") as refusal:
+            project.upgrade()
+        project.append(re.search(r"lossy = \[.*\]", str(refusal.value))[0])
+    project.upgrade()
+
+
+def test_a_contraction_of_a_required_column_is_refused(project):
     project.begin("integer NOT NULL")
     project.add("drop", "ALTER TABLE account DROP euros", contract="2.0")
+    with pytest.raises(ConfigError, match=r"account\.euros stays NOT NULL") as refusal:
+        project.upgrade()
+    project.append(re.search(r"ignored_dependents = \[.*\]", str(refusal.value))[0])
     project.upgrade()
-    assert "account.euros stays NOT NULL" in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -139,14 +171,15 @@ def test_a_contraction_of_a_required_column_gets_a_warning(project, caplog):
         ("postgresql", "sales.bill", "total", "sales.bill.total"),
     ],
 )
-def test_a_required_column_is_found_by_any_name(project, table, column, named, caplog):
+def test_a_required_column_is_found_by_any_name(project, table, column, named):
     schema = ["CREATE SCHEMA sales"] * ("." in table)
     project.begin("integer", *schema, f"CREATE TABLE {table} (id int, {column} int NOT NULL)")
     project.add("drop", f"ALTER TABLE {table} DROP {column}", contract="2.0")
-    project.upgrade()
+    with pytest.raises(ConfigError) as refusal:
+        project.upgrade()
     if schema:  # other tests share the server
         project.sql("DROP SCHEMA sales CASCADE")
-    assert f"{named} stays NOT NULL" in caplog.text
+    assert f"{named} stays NOT NULL" in str(refusal.value)
 
 
 def test_a_retired_name_is_told_from_a_misspelt_one(project):

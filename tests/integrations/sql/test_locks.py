@@ -10,6 +10,7 @@ import pytest
 from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql import contractions, table_locks
 from peerupgrade.integrations.sql.columns import batches, filling
+from peerupgrade.integrations.sql.fence import Fence
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.parametrize("dialect", ["postgresql"])
@@ -65,6 +66,24 @@ def test_no_table_stays_locked_while_another_is_awaited(project, background, con
         project.sql(f"{PATIENTLY} UPDATE account SET euros = 8")
     running.result()
     assert ("balance" in project.columns()) == (command != "downgrade")
+
+
+@pytest.mark.parametrize("setup", ["labels", "no labels", "own transactions"])
+def test_a_hand_written_revision_gives_way_and_is_repeated(project, background, setup, monkeypatch):
+    monkeypatch.setattr(table_locks, "_HAND_WRITTEN_S", 0.2)
+    project.begin("integer", PERSON)
+    Fence("shop").create(project.engine)
+    project.given["options"]["transaction_per_migration"] = setup == "own transactions"
+    project.add("note", "ALTER TABLE account ADD note text")
+    label = {} if setup == "no labels" else {"expand": "cents"}
+    project.add("age", "ALTER TABLE person ADD age int", **label)
+    with project.engine.begin() as report:
+        report.exec_driver_sql("SELECT * FROM person")
+        running = background(project.upgrade)
+        wait_until(lambda: project.sql("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        project.sql(f"{PATIENTLY} UPDATE account SET euros = 8; SELECT * FROM person")
+    running.result()
+    assert project.sql("SELECT note, age FROM account, person") == []
 
 
 def test_requests_that_use_the_tables_in_the_opposite_order(project, background):
@@ -176,3 +195,15 @@ def test_a_drop_names_the_transaction_that_it_waits_for(project, caplog, monkeyp
     assert f"keep using account (process {pid})" in caplog.text
     project.finish()
     assert "euros" not in project.columns()
+
+
+@pytest.mark.parametrize("key", ["peerupgrade_next_command", "peerupgrade_revisions"])
+def test_a_command_waits_for_the_locks_of_the_last_release(project, background, key, caplog):
+    caplog.set_level("INFO", "alembic")
+    project.begin()
+    with project.engine.begin() as other:
+        other.exec_driver_sql(f"SELECT pg_advisory_xact_lock(hashtext('{key}'))")
+        upgrade = background(project.change, RENAME)
+        wait_until(lambda: "Waiting" in caplog.text or upgrade.done())
+        assert not upgrade.done()
+    upgrade.result()

@@ -1,14 +1,16 @@
 """An old column is dropped only after a look at its values and at the catalog."""
 
+import re
 from contextlib import nullcontext
 
 import pytest
 from sqlalchemy.exc import IntegrityError
 
+from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql.columns import batches, dropping
 from peerupgrade.integrations.sql.fence import Fence
-from tests.support.deploys import python
-from tests.support.releases import RELEASES, unpack
+from tests.releases.samples import left_by, load_database, sample_of
+from tests.releases.stored import restore_files
 
 both = pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
 postgresql = pytest.mark.parametrize("dialect", ["postgresql"])
@@ -166,35 +168,31 @@ def test_a_drop_after_which_writes_would_fail_is_taken_back(project, caplog):
 
 @both
 @pytest.mark.parametrize("is_late", [False, True], ids=["before the drop", "after the drop"])
-def test_a_downgrade_says_what_it_loses(project, is_late, caplog):
+def test_a_downgrade_loses_only_what_the_operator_accepts(project, is_late):
     project.begin()
     project.change("replace_column('account', 'euros', 'c', up='euros * 100', down='c / 100')")
     project.sql("UPDATE account SET c = 1250")
     assert not is_late or is_dropped(project)
     Fence("shop").create(project.engine)
-    project.alembic("downgrade", "first")
-    assert ("may refuse the previous release" in caplog.text) == is_late
-    assert "1 value of account.c would be lost" in caplog.text
-
-
-OLDER_UPGRADE = """
-import sys, alembic.command, alembic.config, peerupgrade, sqlalchemy
-assert peerupgrade.__file__.startswith(sys.argv[4])
-connect = getattr(sqlalchemy.create_engine(sys.argv[1]), sys.argv[2])
-config = alembic.config.Config(attributes={"connect": connect, "models": None, "options": {}})
-config.set_main_option("script_location", sys.argv[3])
-alembic.command.upgrade(config, "head")
-"""
+    options = []
+    for problem in ["may refuse the previous"] * is_late + [r"1 value of account\.c would be lost"]:
+        with pytest.raises(ConfigError, match=problem) as refusal:
+            project.alembic("downgrade", "first", x=options)
+        assert project.sql("SELECT c FROM account") == [(1250,)]
+        options.append(re.search("`-x (.*?)`", str(refusal.value))[1])
+    project.alembic("downgrade", "first", x=options)
+    assert project.sql("SELECT euros FROM account") == [(12,)]
+    assert project.columns() == {"euros", "fax"}
 
 
 @both
-@pytest.mark.parametrize("connect", ["begin", pytest.param("connect", marks=pytest.mark.trial)])
-def test_a_change_that_an_older_release_has_begun_is_finished(project, connect, tmp_path):
-    (wheel,) = (RELEASES[0].parent / "0.2.0.dev3").glob("*.whl")
-    older = unpack(wheel, tmp_path / "older")
-    project.begin("integer NOT NULL", "CREATE INDEX ix_euros ON account (euros)")
-    project.add("cents", WEEKS, "remove_column('account', 'fax')", expand="cents")
-    python(older, "-c", OLDER_UPGRADE, project.url, connect, project.directory, older)
+@left_by("databases", "replaced_column in sqlite", "0.2.0.dev3")
+@pytest.mark.parametrize("name", ["replaced_column", "replaced_column_in_a_transaction"])
+def test_a_change_that_a_kept_release_has_begun_is_finished(project, dialect, release, name):
+    sample = sample_of(release, "databases", f"{name} in {dialect}")
+    load_database(sample, project.url)
+    restore_files(sample, project.directory)
+    project.directory /= "alembic"
     project.sql("INSERT INTO account (id, euros) VALUES (2, 15)")
     assert not is_dropped(project)
     project.sql("UPDATE account SET weeks = 3 WHERE id = 2")

@@ -82,22 +82,61 @@ def test_a_trigger_on_another_table_does_not_excuse_a_copy(project):
 
 
 @pytest.mark.parametrize(
-    "copy", ["UPDATE account SET fax = euros", "CREATE TABLE kept AS SELECT euros FROM account"]
+    ("copy", "is_refused"),
+    [
+        ("UPDATE account SET fax = euros", True),
+        ("UPDATE account SET fax = euros WHERE fax IS NULL OR id > 0", True),
+        (f"{TABLE}; op.execute(t.update().values(fax=t.c.euros))", True),
+        ("UPDATE account SET fax = euros WHERE fax IS NULL", False),
+        ("CREATE TABLE kept AS SELECT euros FROM account", False),
+    ],
 )
-def test_a_contraction_that_may_overwrite_newer_values_is_named(project, copy, caplog):
+def test_a_contraction_that_may_overwrite_newer_values_is_refused(project, copy, is_refused):
     project.begin()
     project.add("drop", copy, "op.drop_column('account', 'euros')", contract="cents")
+    if is_refused:
+        with pytest.raises(CommandError, match="may overwrite") as refusal:
+            project.upgrade()
+        paste_waiver(project, str(refusal.value))
     project.upgrade()
-    assert ("may overwrite" in caplog.text) == copy.startswith("UPDATE")
 
 
 @postgresql
-@pytest.mark.parametrize("drop", ["DROP TABLE child", "ALTER TABLE child DROP parent"])
-def test_a_foreign_key_that_waits_with_a_contraction_is_named(project, drop, caplog):
-    project.begin("integer", "CREATE TABLE child (parent integer REFERENCES account)")
+@pytest.mark.parametrize(
+    ("drop", "action", "is_refused"),
+    [
+        ("DROP TABLE child", "NO ACTION", True),
+        ("DROP TABLE child", "CASCADE", False),
+        ("ALTER TABLE child DROP parent", "CASCADE", True),
+        ("ALTER TABLE child DROP parent", "SET NULL", False),
+    ],
+)
+def test_a_foreign_key_does_not_wait_with_a_contraction(project, drop, action, is_refused):
+    project.begin(
+        "integer", f"CREATE TABLE child (parent int REFERENCES account ON DELETE {action})"
+    )
     project.add("drop", drop, contract="cents")
+    if is_refused:
+        with pytest.raises(CommandError, match="foreign key child_parent_fkey stays") as refusal:
+            project.upgrade()
+        project.head = "first"
+        project.add("key", re.search("`(.*)`", str(refusal.value))[1], expand="cents")
+        project.add("drop", drop, contract="cents")
     project.upgrade()
-    assert "foreign key child_parent_fkey stays" in caplog.text
+
+
+def test_a_contraction_waits_if_the_backfill_is_missing(project, caplog):
+    project.begin()
+    body = "BEGIN UPDATE account SET cents = NEW.euros * 100 WHERE id = NEW.id; END"
+    trigger = f"CREATE TRIGGER sync AFTER INSERT ON account {body}"
+    project.add("add", "ALTER TABLE account ADD cents integer", trigger, expand="cents")
+    project.add("drop", "DROP TRIGGER sync", "ALTER TABLE account DROP euros", contract="cents")
+    project.upgrade()
+    project.finish()
+    assert "a value in account.euros, but none in cents" in caplog.text
+    project.sql("UPDATE account SET cents = euros * 100")
+    project.finish()
+    assert project.sql("SELECT * FROM account") == [(1, None, 700)]
 
 
 @pytest.mark.parametrize("way_out", ["new database", "trigger", None])
@@ -160,8 +199,11 @@ def test_a_contraction_takes_along_only_what_plain_alembic_would(project, drop, 
     views = "SELECT count(*) FROM pg_views WHERE schemaname = 'public'"
     project.begin("integer CHECK (euros IS NOT NULL)", "CREATE VIEW early AS TABLE account")
     project.add("drop", drop, contract="cents")
+    if drop == DROP:
+        with pytest.raises(CommandError, match="may reject rows") as refusal:
+            project.upgrade()
+        paste_waiver(project, str(refusal.value))
     project.upgrade()
-    assert ("may reject rows" in caplog.text) == (drop == DROP)
     project.sql('CREATE VIEW "a ""late"" \\view" AS TABLE account')
     project.finish()
     assert project.sql(views) == [(2,)]
@@ -173,7 +215,8 @@ def test_a_contraction_takes_along_only_what_plain_alembic_would(project, drop, 
 @postgresql
 @pytest.mark.parametrize("line", [RENAME, ZERO, DROP])
 def test_a_required_column_of_a_published_table_waits_for_an_operator(project, line, caplog):
-    project.begin("integer NOT NULL", "CREATE PUBLICATION reports FOR ALL TABLES")
+    default = " DEFAULT 0" * (line == DROP)  # without it, the contraction is refused
+    project.begin(f"integer NOT NULL{default}", "CREATE PUBLICATION reports FOR ALL TABLES")
     try:
         project.add("cents", line, **{"contract" if line == DROP else "expand": "cents"})
         project.upgrade()

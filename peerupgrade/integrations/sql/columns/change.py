@@ -70,6 +70,11 @@ class ColumnChange(msgspec.Struct, frozen=True):
         return bool(self.new) and (self.type, self.up) != (self.before.type, f'"{self.old}"')
 
     @property
+    def has_value(self) -> bool:
+        """True if a removed column cannot simply be NULL in the rows of the new release."""
+        return bool(self.before.is_required or self.before.default or self.default)
+
+    @property
     def new_indexes(self) -> list[Index]:
         """The copies of the old column's indexes, named as SQLAlchemy would name them."""
 

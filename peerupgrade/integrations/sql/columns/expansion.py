@@ -43,12 +43,14 @@ class Running:
             at once. The checks for two releases side by side are skipped, so that they cannot
             refuse a history that has run before.
         reverts: Whether its `downgrade` runs.
+        lossy: What the operator lets a downgrade lose.
     """
 
     context: MigrationContext
     script: Script
     at_once: bool
     reverts: bool
+    lossy: Waivers
     _rules: list[tuple[Statements, object]] = field(default_factory=list)
     _begun: list[tuple[Statements, Mapping[str, str]]] = field(default_factory=list)
 
@@ -72,6 +74,8 @@ class Running:
             if change.new_name in footprint_of(self.script).altered:  # mutant: altered column
                 raise _altered(change)
             sql.catalog.check_shared_use(waivers.ignored_dependents)
+        elif not self.at_once:
+            _keep_cascades(change)
         work.note(sql.connection, self.script.revision, change)
         if change.new:
             _convert_sample(sql)
@@ -122,6 +126,26 @@ class Running:
 RUNNING: ContextVar[Running | None] = ContextVar("expansion", default=None)
 
 
+def _keep_cascades(change: ColumnChange) -> None:
+    """Refuse a removal that would end a cascade on which the previous release may rely.
+
+    The key cannot stay as it is either: the new release does not know the column, and would delete
+    rows without meaning to.
+    """
+    for key in change.before.foreign_keys:
+        is_dropped = change.has_value or key.is_composite
+        for action in ("ON DELETE CASCADE", *["ON UPDATE CASCADE"] * is_dropped):
+            if action in key.definition:
+                schema = f", schema={change.schema!r}" if change.schema else ""
+                raise change.refusal(
+                    f"that would end the {action} from {key.parent} at once, also for the running"
+                    " release",
+                    "first deploy a release that does not rely on that cascade. Once none does,"
+                    f" write `op.drop_constraint({key.name!r}, {change.table!r}{schema})` before"
+                    " remove_column",
+                )
+
+
 def _check_removal(sql: Statements, waivers: Waivers) -> None:
     """Refuse a removal if the new release could not write while the column waits."""
     change, omitted = sql.change, dropping.removed_columns(sql)
@@ -152,13 +176,6 @@ def _warn(sql: Statements) -> None:
             " merge columns, write the revisions by hand.",
             *(change.new_name, " or ".join(inputs)),
         )
-    for key in change.before.foreign_keys:
-        if "ON DELETE CASCADE" in key.definition:
-            log.warning(
-                "Deleting from %s no longer deletes rows of %s, in either release, because the new"
-                " release does not know %s.",
-                *(key.parent, change.table, change.old),
-            )
 
 
 def _rules(sql: Statements) -> object:

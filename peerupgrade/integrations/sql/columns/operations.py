@@ -52,7 +52,7 @@ def replace_column(  # noqa: PLR0913
     expansion, connection = _running(change)
     if expansion.reverts:  # the author has written the reverse call, which is not needed
         briefly(connection, lambda: reverting.begin(connection, expansion.script.revision))
-        reverting.finish(expansion.context, connection, expansion.script.revision)
+        reverting.finish(expansion.context, connection, expansion.script.revision, expansion.lossy)
         return
     if old == new:
         raise change.refusal(

@@ -138,14 +138,13 @@ class PostgreSQL(Statements):
         self._sync.install(self._sync.body(is_filled=False))
 
     def release(self) -> None:
-        """Set the default, and keep foreign keys from blocking or cascading a parent's deletion."""
+        """Set the default, and keep foreign keys from blocking a parent's deletion."""
         change = self.change
         if change.default is not None:
             self._alter(f"ALTER {self.old} SET DEFAULT {change.default}")
-        has_value = change.before.is_required or change.before.default or change.default
         for key in change.before.foreign_keys:
             self._alter(f"DROP CONSTRAINT {quoted(key.name)}")
-            if not (has_value or key.is_composite or self.catalog.ask(_IS_PARTITIONED)):
+            if not (change.has_value or key.is_composite or self.catalog.ask(_IS_PARTITIONED)):
                 sets_null = _ON_DELETE.sub(r" ON DELETE SET NULL\g<rest>", key.definition, 1)
                 self._add_foreign_key(key, sets_null)
 

@@ -20,9 +20,11 @@ from peerupgrade.integrations.sql import ledger
 from peerupgrade.integrations.sql.columns import comparison, filling, work
 from peerupgrade.integrations.sql.columns.change import ColumnChange, changes_of
 from peerupgrade.integrations.sql.columns.statements import Statements, quoted
+from peerupgrade.integrations.sql.columns.waivers import Waivers
 from peerupgrade.integrations.sql.ledger import Ledger, Note
 from peerupgrade.integrations.sql.table_locks import briefly
-from peerupgrade.integrations.sql.transactions import committed, may_commit
+from peerupgrade.integrations.sql.transactions import committed
+from peerupgrade.integrations.sql.users import Users
 
 if TYPE_CHECKING:
     from alembic.runtime.migration import MigrationContext
@@ -30,34 +32,43 @@ if TYPE_CHECKING:
 log = logging.getLogger("alembic.runtime.migration")
 
 
-def report_losses(context: MigrationContext, connection: sa.Connection, revision: str) -> None:
-    """Warn of values of the new release that the old columns cannot express."""
+def check_losses(
+    context: MigrationContext, connection: sa.Connection, revision: str, accepted: Waivers
+) -> None:
+    """Raise `ConfigError` if the new release has values that the old columns cannot express."""
     changes = [
         one
         for one in changes_of(Ledger.read(connection), revision)
         if one.converts and one.is_filled
     ]
-    if changes and may_commit(context):
-        with committed(context):
+    if changes:
+        with committed(context) as commits:
             for change in changes:
-                _report_losses(work.statements(connection, _opposite(change), commits=True))
+                back = work.statements(connection, _opposite(change), commits=commits)
+                _check_losses(back, accepted)
 
 
-def report_lockout(connection: sa.Connection, revision: str) -> None:
-    """Warn if a downgrade comes so late that no release may be left to serve."""
-    is_late = any(one.new for one in changes_of(Ledger.read(connection), revision, Note.DROPPED))
-    if is_late and (clusters := ledger.clusters(connection)):
-        log.warning(
-            "The old columns of revision %s were already dropped, so the cluster %s may refuse the"
-            " previous release. This release fails after the downgrade. To let it serve again, run"
-            " `alembic upgrade head`.",
-            *(revision, min(clusters)),
+def check_lockout(known: Ledger, revision: str, users: Users) -> None:
+    """Raise `ConfigError` if a downgrade comes so late that no release may be left to serve."""
+    new = [one.new_name for one in changes_of(known, revision, Note.DROPPED) if one.new]
+    if new and users.reason:
+        raise ConfigError(
+            f"the downgrade of revision {revision} would remove {new[0]}, but {users.reason}. The"
+            " old column was already dropped, so the cluster may refuse the previous release",
+            hint="deploy a new change that does the opposite. To downgrade anyway, add"
+            " `-x now=true` after `alembic`",
         )
 
 
-def _report_losses(back: Statements) -> None:
-    if back.change.converts and (lost := comparison.losses(back, time.sleep, is_lossy=False)):
-        log.warning("The downgrade keeps only what `down` computes: %s.", lost)
+def _check_losses(back: Statements, accepted: Waivers) -> None:
+    if not back.change.converts or accepted.is_lossy(back.change):
+        return
+    if lost := comparison.losses(back, time.sleep, is_lossy=False):
+        raise ConfigError(
+            f"the downgrade keeps only what `down` computes, so {lost}",
+            hint="correct those rows, and run the command again. To accept the loss, add"
+            f" `-x lossy={back.change.old_name}` after `alembic`",
+        )
 
 
 def begin(connection: sa.Connection, revision: str) -> None:
@@ -85,7 +96,9 @@ def begin(connection: sa.Connection, revision: str) -> None:
         work.note(connection, revision, back, Note.RETURNING)
 
 
-def finish(context: MigrationContext, connection: sa.Connection, revision: str) -> None:
+def finish(
+    context: MigrationContext, connection: sa.Connection, revision: str, accepted: Waivers
+) -> None:
     """Fill the columns that `begin` has added, and drop their replacements."""
     changes = changes_of(Ledger.read(connection), revision, Note.RETURNING)
     if not changes:
@@ -95,7 +108,7 @@ def finish(context: MigrationContext, connection: sa.Connection, revision: str) 
             sql = work.statements(connection, change, commits=commits)
             if change.new:
                 filling.fill(sql)
-                _report_losses(sql)
+                _check_losses(sql, accepted)
             else:
                 sql.build(change.before.indexes)
     ledger.erase(connection, revision, Note.RETURNING)

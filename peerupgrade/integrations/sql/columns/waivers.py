@@ -22,7 +22,7 @@ class Waivers:
     """What the author of a revision has accepted.
 
     Attributes:
-        lossy: The old columns, such as "sale.status", whose conversion may lose information.
+        lossy: The columns and tables, such as "sale.status", whose values may be lost.
         ignored_dependents: The names of the objects, such as indexes, that hold back no drop.
     """
 
@@ -48,8 +48,10 @@ class Waivers:
         return str(name) in {str(Name.of(one)) for one in self.lossy}
 
 
-def waiver(variable: str, name: object) -> str:
+def waiver(variable: str, *names: object) -> str:
     """Return the line of Python that an author pastes into a revision."""
-    text = str(name)
-    quoted = json.dumps(text, ensure_ascii=False) if text.isprintable() else repr(text)
-    return f"{variable} = [{quoted}]"
+    quoted = (
+        json.dumps(text, ensure_ascii=False) if text.isprintable() else repr(text)
+        for text in map(str, names)
+    )
+    return f"{variable} = [{', '.join(quoted)}]"
