@@ -25,6 +25,7 @@ from peerupgrade.errors import SuspendedError
 from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR, Answers
+from peerupgrade.runtime.program.guards import Operation
 from peerupgrade.tricks.aiohttp_cleanup import Cleanup
 from peerupgrade.tricks.stop_signals import ToldToStopError, until_stop_signal
 
@@ -35,10 +36,10 @@ _POLL_S = 0.01
 def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()) -> None:
     """Run a node together with an aiohttp application, and keep each request at one version.
 
-    A request gets the status 503 while the node may not serve. WebSockets are not kept at one
-    version, so use `node.guard()` for each of their messages. Handlers find the node as
-    `request.app[NODE]`. Peers see the node as `operating` only between the application's startup
-    and its shutdown.
+    A request gets the status 503 while the node may not serve, or if it fails at a gate that has no
+    answer. WebSockets are not kept at one version, so use `node.guard()` for each of their
+    messages. Handlers find the node as `request.app[NODE]`. Peers see the node as `operating` only
+    between the application's startup and its shutdown.
 
     Args:
         app: An application that has not started. The middlewares that it already has run before the
@@ -93,7 +94,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
         if operation is None:
             return await _guarded(node, name, request, handler)
         try:
-            return await _counted(internals.answers, request, handler)
+            return await _counted(internals.answers, operation, request, handler)
         finally:
             guards.end(operation)
 
@@ -151,15 +152,25 @@ async def _guarded(
     """The slow path of a request, for a node that is not serving normally."""
     async with AsyncExitStack() as stack:
         try:
-            await stack.enter_async_context(node.guard(name))
+            await stack.enter_async_context(guard := node.guard(name))
         except SuspendedError as error:
-            raise web.HTTPServiceUnavailable(headers={"Retry-After": "1"}) from error
-        return await _counted(internals_of(node).answers, request, handler)
+            raise _unavailable() from error
+        return await _counted(internals_of(node).answers, guard.operation, request, handler)
 
 
-async def _counted(answers: Answers, request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Handle a request, and count its answer for the bake time."""
-    status = SERVER_ERROR
+def _unavailable() -> web.HTTPException:
+    return web.HTTPServiceUnavailable(headers={"Retry-After": "1"})
+
+
+async def _counted(
+    answers: Answers, operation: Operation, request: web.Request, handler: Handler
+) -> web.StreamResponse:
+    """Handle a request, and count its answer for the bake time.
+
+    If a gate had no answer, the status 503 replaces the error, or the status 500 into which an
+    inner middleware has turned it.
+    """
+    status, is_cancelled = SERVER_ERROR, False
     answers.begin()
     try:
         response: Any = await handler(request)
@@ -171,12 +182,17 @@ async def _counted(answers: Answers, request: web.Request, handler: Handler) -> 
     except web.HTTPException as error:
         status = error.status
         raise
-    except (ConnectionError, asyncio.CancelledError):
+    except (ConnectionError, asyncio.CancelledError) as error:
+        is_cancelled = isinstance(error, asyncio.CancelledError)
         # A client that disconnects during a streamed response shows no failure of the program.
         if request.writer.output_size:
             status = HTTPStatus.OK
         raise
     finally:
+        is_unanswered = operation.lacks_answer and status == SERVER_ERROR and not is_cancelled
+        if is_unanswered and not request.writer.output_size:
+            answers.withdraw()
+            raise _unavailable()
         answers.count(status)
 
 

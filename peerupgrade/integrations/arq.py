@@ -28,7 +28,7 @@ from arq.jobs import Job
 from redis.exceptions import RedisError
 
 from peerupgrade.errors import PeerUpgradeError, SuspendedError
-from peerupgrade.integrations.backlog import VERSION, Backlog, guard_job
+from peerupgrade.integrations.backlog import VERSION, Backlog, guard_job, wait_to_begin_job
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.node import Node, internals_of
@@ -149,7 +149,7 @@ class NodeJobs:
     async def _wait(self, context: _Context) -> None:
         """Wait until the node may serve. This runs before arq begins to time the job."""
         try:
-            await self._node.wait_operating(patient=True)
+            await wait_to_begin_job(self._node)
         except (SuspendedError, asyncio.CancelledError):
             # Raising here would end the worker without stopping its node, so `_guard` raises later.
             context[_WORKER_STOPS] = True

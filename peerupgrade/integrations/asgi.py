@@ -13,10 +13,11 @@ from collections.abc import Awaitable, Callable, Container, MutableMapping
 from contextlib import AsyncExitStack, nullcontext, suppress
 from typing import Any, TypeAlias
 
-from peerupgrade.errors import PeerUpgradeError, SuspendedError
+from peerupgrade.errors import PeerUpgradeError, SuspendedError, UnansweredGateError
 from peerupgrade.runtime.life.reachable import running_reachable
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR
+from peerupgrade.runtime.program.guards import Operation
 from peerupgrade.tricks.stop_signals import noticing_stop_signals
 
 Message: TypeAlias = MutableMapping[str, Any]
@@ -34,10 +35,11 @@ _RETRY_S, _EXIT_S = 5.0, 1.0
 class NodeMiddleware:
     """Runs a node together with an ASGI application, and keeps each request at one version.
 
-    A request gets the status 503 while the node may not serve. WebSockets are not kept at one
-    version, so use `node.guard()` for each of their messages. The node is also in the scope of each
-    request, under the key `peerupgrade`. Peers see the node as `operating` from the end of the
-    application's startup until the server gets SIGTERM or SIGINT.
+    A request gets the status 503 while the node may not serve, or if it fails at a gate that has no
+    answer. WebSockets are not kept at one version, so use `node.guard()` for each of their
+    messages. The node is also in the scope of each request, under the key `peerupgrade`. Peers see
+    the node as `operating` from the end of the application's startup until the server gets SIGTERM
+    or SIGINT.
 
     Args:
         app: The ASGI application to wrap.
@@ -97,18 +99,31 @@ class NodeMiddleware:
             await self._guarded(name, scope, receive, send)
             return
         try:
-            await self._counted(scope, receive, send)
+            await self._counted(operation, scope, receive, send)
         finally:
             guards.end(operation)
 
-    async def _counted(self, scope: Message, receive: Receive, send: Send) -> None:
-        """Handle a request, and count its answer for the bake time."""
+    async def _counted(
+        self, operation: Operation, scope: Message, receive: Receive, send: Send
+    ) -> None:
+        """Handle a request, and count its answer for the bake time.
+
+        If a gate had no answer, the status 503 replaces the error. Many frameworks turn an
+        exception into the status 500 before it gets here, so the operation is asked instead.
+        """
         answers, status, has_answered = self._internals.answers, SERVER_ERROR, False
+        has_begun = is_replaced = False
 
         async def send_counted(message: Message) -> None:
-            nonlocal status, has_answered
+            nonlocal status, has_answered, has_begun, is_replaced
+            if is_replaced:
+                return
             if message["type"] == "http.response.start":
-                status = message["status"]
+                status, has_begun = message["status"], True
+                if status == SERVER_ERROR and operation.lacks_answer:
+                    is_replaced = True
+                    await _send_unavailable(send)
+                    return
             # A stream sends its status before it has done any work, so the answer counts only with
             # the first part of its body.
             elif not has_answered:
@@ -119,11 +134,17 @@ class NodeMiddleware:
         answers.begin()
         try:
             await self._app(scope, receive, send_counted)
-        except BaseException:  # a time limit in an outer middleware cancels the request
+        except BaseException as error:  # a time limit in an outer middleware cancels the request
             status = SERVER_ERROR
-            raise
+            if isinstance(error, Exception) and operation.lacks_answer and not has_begun:
+                is_replaced = True
+                await _send_unavailable(send)
+            if not (is_replaced and isinstance(error, UnansweredGateError)):
+                raise
         finally:
-            if not has_answered:
+            if is_replaced:
+                answers.withdraw()
+            elif not has_answered:
                 answers.count(status)
 
     def _is_unguarded(self, scope: Message) -> bool:
@@ -180,11 +201,11 @@ class NodeMiddleware:
         """The slow path of a request, for a node that is not serving normally."""
         async with AsyncExitStack() as stack:
             try:
-                await stack.enter_async_context(self._node.guard(name))
+                await stack.enter_async_context(guard := self._node.guard(name))
             except SuspendedError:
                 await _send_unavailable(send)
             else:
-                await self._counted(scope, receive, send)
+                await self._counted(guard.operation, scope, receive, send)
 
 
 def _route(scope: Message) -> str:

@@ -25,7 +25,7 @@ from typing import Any, TypeAlias
 from uuid import uuid4
 
 from peerupgrade.core.data.open_jobs import FORMAT, SCHEDULE, is_newer_job
-from peerupgrade.core.model.hooks import DRAIN
+from peerupgrade.core.model.hooks import BACKLOG_WAIT
 from peerupgrade.errors import DataError, StaleVersionError, UnavailableError
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
@@ -72,7 +72,9 @@ class Backlog:
         Call this for each version that has changed the format of jobs, before the node starts. The
         wait changes nothing, so it forbids no rollback.
         """
-        internals_of(self._node).repeatable_migration(version, DRAIN + self._name)(self._drain)
+        internals_of(self._node).repeatable_migration(version, BACKLOG_WAIT + self._name)(
+            self._wait_for_older_jobs
+        )
 
     def watch(self, read_queues: Callable[[], QueuedJobs]) -> None:
         """Make upgrades also wait for older jobs that are still in a queue, however long it takes.
@@ -210,7 +212,7 @@ class Backlog:
             self._downgrades_cleared = record.downgrades
         return keys
 
-    async def _drain(self, context: StepContext) -> None:
+    async def _wait_for_older_jobs(self, context: StepContext) -> None:
         """Wait until no job sent by a version older than `context.version` is left.
 
         Raises:
@@ -243,7 +245,7 @@ class Backlog:
             return len(keys), f"if they are lost, call Backlog.give_up(before={version!r})"
         unless = "unless its queue still has it" if self._queues else "even if it still waits"
         lost = f"a job counts as lost {self._ttl_s:g} s after it was due or has failed"
-        skip = f"peerupgrade data skip-migration {version} {DRAIN}{self._name}"
+        skip = f"peerupgrade data skip-migration {version} {BACKLOG_WAIT}{self._name}"
         return len(keys), f"{lost}, {unless}; if you know that they are lost, run: {skip}"
 
     async def _count_queued(self, version: str) -> tuple[int, str]:
@@ -308,6 +310,20 @@ async def headers_of_new_job(
         return {VERSION: version, **recorded}
 
 
+async def wait_to_begin_job(node: Node) -> None:
+    """Wait until the node may serve, and can answer every gate that has a migration.
+
+    Raises:
+        SuspendedError: The node stops, so another worker must do the job.
+    """
+    internals = internals_of(node)
+    await node.wait_operating(patient=True)
+    while internals.lacks_answers:  # mutant: job unanswered
+        connected = internals.connected
+        await connected.inside(connected.conditions.wait_for(lambda: not internals.lacks_answers))
+        await node.wait_operating(patient=True)
+
+
 @asynccontextmanager
 async def guard_job(
     node: Node,
@@ -332,7 +348,7 @@ async def guard_job(
     Raises:
         SuspendedError: The node stops, so another worker must do the job.
     """
-    await node.wait_operating(patient=True)
+    await wait_to_begin_job(node)
     async with node.guard(name) as version:
 
         async def end(error: Exception | None) -> None:

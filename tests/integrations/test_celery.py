@@ -320,6 +320,28 @@ async def test_an_old_worker_that_starts_without_the_store_leaves_newer_tasks_to
     assert len(shop.lines("newer")) == 1
 
 
+async def test_a_worker_begins_no_task_while_a_gate_with_a_migration_has_no_answer(shop):
+    app = await shop.sender("2", store=shop.direct)
+    await send(app, "look", "early")
+    shop.link.refuse()
+    worker = await shop.worker(variables={"MIGRATES": "1"})
+    await until(lambda: "takes no tasks while its node may not serve: without" in worker.text())
+    shop.link.heal()
+    assert await shop.seen("early", "gate") == (True,)
+    assert "raised unexpected" not in worker.text()
+
+
+@trial
+async def test_a_task_that_has_begun_fails_at_a_gate_without_an_answer(shop):
+    app = await shop.sender("2", store=shop.direct)
+    shop.link.refuse()
+    worker = await shop.worker()
+    (shop.home / "once").touch()
+    await send(app, "hold", "once")
+    await until(lambda: "raised unexpected: UnansweredGateError" in worker.text())
+    assert (len(shop.lines("once began")), "is put back" in worker.text()) == (1, False)
+
+
 @trial
 @pytest.mark.parametrize("outage", ["refuse", "hold"])
 async def test_tasks_are_sent_and_done_without_the_store(shop, outage, caplog):

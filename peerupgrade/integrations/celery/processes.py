@@ -14,7 +14,7 @@ from celery.exceptions import WorkerShutdown
 
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.integrations.celery.records import Records
-from peerupgrade.integrations.celery.tasks import Tasks
+from peerupgrade.integrations.celery.tasks import NO_ANSWERS, Tasks
 from peerupgrade.runtime.node import Node, internals_of
 
 _log = logging.getLogger("peerupgrade")
@@ -121,6 +121,7 @@ class Processes:
             consumer.task_consumer.cancel()
             if not was_paused:
                 reason = self._internals.process.gate_state().reason
+                reason = NO_ANSWERS if self._internals.lacks_answers else reason
                 _log.warning("This worker takes no tasks while its node may not serve: %s", reason)
         elif was_paused:
             consumer.task_consumer.consume()
@@ -130,7 +131,7 @@ class Processes:
         process = self._internals.process
         gate_state = process.gate_state()
         behaviour = gate_state.behaviour(process.lifetime.guards.now_s())
-        return gate_state.is_running and behaviour is not None
+        return gate_state.is_running and behaviour is not None and not self._internals.lacks_answers
 
     def _lasting_error(self) -> BaseException | None:
         connected = self._internals.process.lifetime.connected

@@ -24,7 +24,7 @@ from celery import Task, signals, states
 from celery.exceptions import Ignore, Reject, TimeLimitExceeded
 
 from peerupgrade.core.data.open_jobs import is_newer_job
-from peerupgrade.errors import PeerUpgradeError, UnavailableError
+from peerupgrade.errors import PeerUpgradeError, UnansweredGateError, UnavailableError
 from peerupgrade.integrations.backlog import KEY, VERSION
 from peerupgrade.integrations.celery.records import Records
 from peerupgrade.runtime.node import Node, internals_of
@@ -32,6 +32,7 @@ from peerupgrade.runtime.program.answers import SERVER_ERROR
 
 _log = logging.getLogger("peerupgrade")
 
+NO_ANSWERS = "without its store, it cannot answer the gate of a change that has a migration"
 _OK = 200
 # The pause before a task is put back. Until the worker has stopped consuming, it may fetch the same
 # task again at once.
@@ -150,6 +151,10 @@ class Tasks:
         try:
             self._check_not_too_new(run.headers.get(VERSION, ""))
             run.guard.enter_context(self._node.guard_sync(f"task {task.name}"))
+            # This is the last moment: a task that has begun may have had effects, so it can only
+            # fail.
+            if internals_of(self._node).lacks_answers:
+                raise UnansweredGateError(NO_ANSWERS)
         except PeerUpgradeError as error:
             _log.warning("The task %s[%s] is put back: %s", task.name, request.id, error)
             time.sleep(_PUT_BACK_S)
