@@ -1,4 +1,4 @@
-"""Makes the program of a test's node from its release."""
+"""Calls a test's release function, and yields the program that it returns."""
 
 from __future__ import annotations
 

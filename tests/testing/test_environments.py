@@ -34,7 +34,7 @@ import old_base
 class Program(old_base.Program):
     def __init__(self, node, shared):
         super().__init__(node, shared)
-        self.notes.format("2.0", upgrade=str.upper, downgrade=str.lower)
+        self.notes.format("2.0", upgrade=str.upper, downgrade=str.lower, lossy=True)
 
     async def write(self, text):
         await super().write(text)

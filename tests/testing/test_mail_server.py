@@ -50,6 +50,7 @@ class NewServer(Server):
             "2.0",
             upgrade=lambda text: {"text": text, "sender": ""},
             downgrade=lambda mail: mail["text"],
+            lossy=["sender"],
         )
 
     async def handle_DATA(self, server, session, envelope):  # noqa: N802 - the name that it looks for

@@ -69,6 +69,8 @@ class Clusters:
         for visitor, snapshot in await self._read():
             names = [member.id for member in snapshot.members.values() if member.token in tokens]
             names += [node.id for node in snapshot.stopped if node.id not in snapshot.members]
+            # A migration would otherwise wait for those whose lease has ended meanwhile.
+            names += [one.id for one in snapshot.record.vanished if one.id not in snapshot.members]
             for name in names:
                 with suppress(RefusedError, UnknownMemberError):
                     await visitor.operations.exclude(name, _BY, "stopped", True)

@@ -1,4 +1,7 @@
-"""The variables and placeholders of a test's commands. No store of the caller's gets through."""
+"""The variables and placeholders of a test's commands.
+
+Every Redis URL in the caller's variables is replaced by that of the test's store.
+"""
 
 from __future__ import annotations
 

@@ -172,6 +172,12 @@ def comparing_command(command: str) -> str:
     return ""
 
 
+def django_command(command: str, words: str) -> str:
+    """Put other words in the place of Django's `migrate`; "" if the command does not call that."""
+    comparing = comparing_command(command)
+    return comparing.replace(_MAKEMIGRATIONS, words) if _MAKEMIGRATIONS in comparing else ""
+
+
 def missing_columns(code: str, tables: Mapping[str, Table]) -> Iterator[tuple[str, str]]:
     """Yield the table and the name of each column that code expects in vain in a known table."""
     uses = [

@@ -77,6 +77,12 @@ class Inspection:
         """Note the time. An SQLite file that is written later is data, and no part of a release."""
         self._installed_s = time.time()
 
+    async def sees_tables(self) -> bool:
+        """Return False if no database of the test has a table, as far as they can be read."""
+        own = sqlite_files(self._site.directories[OLD], self._installed_s)
+        has_tables = any(schema.tables for schema in (await self._read()).values())
+        return has_tables or bool(self._unreadable) or any(own)
+
     async def begin(self) -> None:
         """Read the databases as the old release has made them."""
         old, new = self._site.directories[OLD], self._site.directories[NEW]

@@ -32,6 +32,7 @@ from peerupgrade.testing.upgradetest.source import Source
 OLD, NEW = "old", "new"
 CHECK = "the check"
 COMPARISON = "the comparison of models and migrations"
+UNSEEN = "unseen database"  # accepts any database that the releases name themselves
 POLL_S = 0.03
 _START_SHARE = 0.1  # of the time limit, so that a server on the wrong port is soon noticed
 
@@ -101,7 +102,7 @@ class Site:
         return {key: environment.filled(text, values, str) for key, text in self.plan.env.items()}
 
     async def protect_databases(self, allowed: Collection[str]) -> None:
-        """Give the shell's databases their stand-ins, except for the variables in `allowed`."""
+        """Give other databases their stand-ins, except for the shell's variables in `allowed`."""
 
         def is_named(text: str) -> bool:
             in_code = (source.has(re.escape(text)) for source in self.sources.values())
@@ -113,6 +114,14 @@ class Site:
             choose = partial(self.stand_ins.choose, may_destroy=bool(self.plan.reset))
             await asyncio.to_thread(choose, self.settings(), is_named, allowed)
         self.variables |= await self.stand_ins.open()
+        if UNSEEN not in self.plan.accept:
+            given = [*self.variables.values(), *self.settings().values()]
+            tops = [copy.top for copy in self._releases.values()]
+            await self.stand_ins.replace_in(tops, given, self.data)
+
+    def leads_out(self, command: str) -> bool:
+        """Return True if a command has an absolute path into the original of a release."""
+        return any(copy.relocated(command) != command for copy in self._releases.values())
 
     @property
     def running(self) -> list[Process]:

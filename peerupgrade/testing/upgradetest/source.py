@@ -24,6 +24,7 @@ class Source:
 
     def __init__(self, release: Release) -> None:
         top, home = release.top, release.directory
+        self._home = home
         self._files = [
             file
             for file in (top / name for name in files_in(top))
@@ -35,6 +36,12 @@ class Source:
     def has(self, pattern: str) -> bool:
         """Return True if any file matches a regular expression, in upper or lower case."""
         return _any_matches(self._files, pattern)
+
+    def topmost(self, name: str, pattern: str) -> list[Path]:
+        """Return the least nested of the release's files that match a glob and have a pattern."""
+        named = (one for one in self._files if one.match(name) and one.is_relative_to(self._home))
+        found = [one for one in named if _any_matches([one], pattern)]
+        return [one for one in found if len(one.parts) == min(len(one.parts) for one in found)]
 
     def names_column(self, column: str) -> bool:
         """Return True if a column is named, also as an ORM would: `faxNumber`, or `owner`."""

@@ -18,6 +18,7 @@ from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.raising.contractions import HAS_DELAY
 from peerupgrade.core.reasons.member_reasons import contraction_due, contraction_stuck
+from peerupgrade.testing.upgradetest import confinement
 from peerupgrade.testing.upgradetest.inspection import Inspection
 from peerupgrade.testing.upgradetest.result import (
     NotTestedError,
@@ -139,6 +140,7 @@ class Stages:
         await site.protect_databases(self._allowed)
         try:
             await site.install()
+            await confinement.require_given(site)  # `reset` may call the migration tool, too
             await site.reset()
         except StageError as error:
             remedy = error.remedy or "Correct that command."
@@ -146,6 +148,8 @@ class Stages:
         self.inspection.mark_installed()
         await site.prepare(OLD)
         await site.start(OLD)
+        if site.plan.check and confinement.migrating_command(site):  # otherwise `begin` stops
+            confinement.require_seen(site, is_seen=await self.inspection.sees_tables())
         await self._choose_check()
         await self._rounds.run("for a second time on the same data", OLD, is_first_stage=True)
         await self.inspection.begin()

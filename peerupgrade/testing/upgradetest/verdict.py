@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 
 from peerupgrade.base.wording.sentences import counted
+from peerupgrade.testing.upgradetest import confinement
 from peerupgrade.testing.upgradetest.database.locations import refuse_inherited_data
 from peerupgrade.testing.upgradetest.plan import Plan
 from peerupgrade.testing.upgradetest.result import (
@@ -47,7 +48,9 @@ async def _judged(site: Site, stages: Stages) -> UpgradeTestResult | None:
     """Run the stages. Return None if they need a database of the shell, and may have it."""
     plan, result, used = site.plan, stages.result, site.stand_ins.used
     error = await stages.run()
-    if used:
+    if files := used & site.stand_ins.files:
+        error = confinement.refusal(site, f"a command has tried the database in {min(files)}")
+    elif used:
         examine = partial(asyncio.to_thread, refuse_inherited_data, site.settings(), used)
         if not (error := None if plan.reset else await failure_of(examine)):
             site.tell(f"starting over with the database in {', '.join(sorted(used))}")

@@ -31,10 +31,9 @@ with sqlalchemy.create_engine(os.environ["SHOP_" + "URL"]).begin() as db:
 DATA = "CREATE TABLE note (a int); INSERT INTO note VALUES (1)"
 
 
-def result_with(directory, files, *words):
+def result_with(directory, files, *words, prepare=f"{sys.executable} migrate.py"):
     commit(directory, SHOP | files)
     write(directory, ADD)
-    prepare = f"{sys.executable} migrate.py"
     with chdir(directory), redirect_stdout(io.StringIO()) as output:  # mutants reach no subprocess
         main(["test-upgrade", "-o", "json", "--from", "main", "--prepare", prepare, *words])
     return json.loads(output.getvalue())

@@ -93,7 +93,8 @@ def is_history(table: str) -> bool:
 
 def shows_migrations(table: str) -> bool:
     """Return True if only a migration changes the table's rows. Nodes write to some of ours."""
-    return is_history(table) and table not in ("peerupgrade_fence", "peerupgrade_progress")
+    by_nodes = ("peerupgrade_fence", "peerupgrade_progress", "peerupgrade_clusters")
+    return is_history(table) and table not in by_nodes
 
 
 def mentions(sql: str, name: str) -> bool:

@@ -1,4 +1,4 @@
-"""Keeps a test from the databases that only the caller's shell names.
+"""Keeps a test from the databases that only the caller's shell or the releases' files name.
 
 Theory of operation: a shell has variables for all kinds of work, and one of them may name the
 database that the application would migrate. Nothing shows in advance which ones it uses, so its
@@ -8,13 +8,17 @@ data, and otherwise starts over with it.
 
 A variable that a release or a command names is probably used. Its server is examined at once, so
 that the usual test runs only once. No other server is contacted.
+
+A URL in a file, such as `alembic.ini`, is replaced in the copies of the releases. It may be a mere
+default that is never used. If it is used, the test ends, and its server is never contacted. An
+SQLite file outside the copy is replaced by a new one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import AsyncExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -27,6 +31,9 @@ from peerupgrade.testing.upgradetest.database.locations import (
     refuse_inherited_data,
     with_file,
 )
+from peerupgrade.testing.upgradetest.database.written import is_given, replace_urls, written_urls
+
+STAND_IN = "stand_in"  # the name of the database behind each local port
 
 
 class StandIns:
@@ -37,12 +44,14 @@ class StandIns:
         stack: Closes the ports.
 
     Attributes:
-        used: The variables whose port has had a connection.
+        used: The variables and files whose port has had a connection.
+        files: The files whose URL of a server was replaced.
     """
 
     def __init__(self, directory: Path, stack: AsyncExitStack) -> None:
         self._directory, self._stack = directory, stack
         self.used: set[str] = set()
+        self.files: set[str] = set()
         self._replaced: dict[str, str] = {}  # the shell's values
         self._copies: dict[str, tuple[Path, int]] = {}  # each with its time of modification
         self._named: set[str] = set()
@@ -89,6 +98,23 @@ class StandIns:
                 variables[name] = with_file(value, copies[location])
         return variables
 
+    async def replace_in(self, tops: Iterable[Path], given: Collection[str], data: Path) -> None:
+        """Replace the URLs in the copies of the releases, except for the `given` databases."""
+        stand_ins: dict[tuple[str, str], str] = {}
+        for top in tops:
+            for file, urls in await asyncio.to_thread(list, written_urls(top)):
+                name, others = str(file.relative_to(top)), {}
+                for url in sorted(one for one in urls if not is_given(one, given)):
+                    if url.startswith("sqlite"):
+                        own = Path(url.partition(":")[2].partition("?")[0]).name
+                        stand_ins[name, url] = with_file(url, data / own)
+                    elif (name, url) not in stand_ins:
+                        self.files.add(name)
+                        stand_ins[name, url] = await self._listen(name, url)
+                    others[url] = stand_ins[name, url]
+                if others:
+                    await asyncio.to_thread(replace_urls, file, others)
+
     async def _listen(self, name: str, url: str) -> str:
         loop = asyncio.get_running_loop()
         server = await loop.create_server(
@@ -98,7 +124,7 @@ class StandIns:
         scheme, port = url.partition("://")[0], server.sockets[0].getsockname()[1]
         # Nothing else of the URL is kept, because an option can name a host, too.
         user = "" if scheme.startswith("jdbc:") else "nobody:none@"
-        return f"{scheme}://{user}127.0.0.1:{port}/stand_in"
+        return f"{scheme}://{user}127.0.0.1:{port}/{STAND_IN}"
 
     def _is_written(self, name: str) -> bool:
         file, copied_ns = self._copies[name]
