@@ -34,7 +34,7 @@ settings.load_profile("behaviour")
 
 # Directories with files that take long. They run first, so that all workers end at the same time.
 _FIRST = (
-    *("acceptance", "benchmarks", "api", "sim", "ui", "guide"),
+    *("acceptance", "benchmarks", "api", "simulated", "ui", "guide"),
     *("contract", "testing", "typed", "collections", "integrations", "agent"),
     *("sql", "loadtest", "upgradetest", "peers", "releases", "runtime"),
 )

@@ -240,7 +240,7 @@ class Agent:
         self.has_started = False
         self._signalled = asyncio.Event()
         self._first_signal: tuple[signal.Signals, float] | None = None  # with its time
-        self._is_replaced = self._next_releases_stops = False
+        self._is_replaced = False
         self._early_signals = set[signal.Signals]()  # received before the node had started
         self._reading = asyncio.Lock()
         self._reloads: set[asyncio.Task[None]] = set()
@@ -340,7 +340,7 @@ class Agent:
             ConfigError: The port is taken, and the running program still knows the agent by it.
         """
         earlier, listen = self._handover, self.settings.listen
-        is_unchanged = not earlier.held or listen in earlier.held
+        is_unchanged = listen in earlier.held
         if not (earlier.listen and listen and is_unchanged) or split_address(listen)[1]:
             return None
         try:
@@ -392,7 +392,7 @@ class Agent:
                 await STEP_PROGRAMS.keep_in(directory / "running")
                 OUTPUT_LOG.keep_in(directory)
         if self._program is not None:
-            await self._program.take_over(leased=bool(self.settings.lease_s))
+            await self._program.adopt(leased=bool(self.settings.lease_s))
         lowest = self.settings.lowest_supported
         installed, lowest = await _read_at_start(self.read_versions, directory, lowest)
         return replace(self.settings, installed=installed, lowest_supported=lowest)
@@ -553,7 +553,7 @@ class Agent:
         async with self._reading:
             try:
                 handover = Handover(node=_identity(self.settings), held=self._held)
-                self._next_releases_stops = await check_next_agent(handover)
+                await check_next_agent(handover)
             except ConfigError as error:
                 log.error("the agent is not replaced: %s", error)  # noqa: TRY400 - no bug
                 return
@@ -565,7 +565,7 @@ class Agent:
             self._signalled.set()
 
     async def _hand_over(self, url: str) -> NoReturn:
-        signals_fd = await signals.hold_signals(stops=self._next_releases_stops)
+        signals_fd = await signals.hold_signals()
         host, _ = split_address(self.settings.listen) if url else ("", 0)
         listen = f"{host}:{urlsplit(url).port}" if url else ""
         log.info(

@@ -19,6 +19,7 @@ from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.exchange import exchange
 from peerupgrade.api.structs.base import Error
 from peerupgrade.base.reading import bounded
+from peerupgrade.base.reading.texts import check_visible
 from peerupgrade.base.wording.foreign_text import to_json
 
 Q = TypeVar("Q")
@@ -31,6 +32,15 @@ _RESPONSE_BYTES_MAX = 64 * bounded.MIB  # far more than a list of 10,000 members
 _TOO_OLD = "the node runs an older peerupgrade without this operation: upgrade peerupgrade there"
 # This client sends only valid fields, so such an error means that the node is older.
 _NEWER_FIELD = "contains unknown field"
+# Every supported node sends these fields. The commands would misread the answers of a node without
+# them: they would miss its holds, for example, or take uncounted jobs for finished ones.
+_ALWAYS_SENT = {
+    Contract.cluster.path: "holds",
+    Contract.doctor.path: "covers_members",
+    Contract.upgrade.path: "unchecked",
+    Contract.plan_upgrade.path: "unchecked",
+    Contract.plan_downgrade.path: "open_jobs",
+}
 
 
 class Client(Contract):
@@ -48,7 +58,7 @@ class Client(Contract):
     - `RefusedError`: a rule forbids it.
     - `UnavailableError`: the node, or the store behind it, does not answer.
     - `NotFoundError`: nothing matches, or the node is too old for the endpoint.
-    - `ConfigError`: a parameter or the token is wrong.
+    - `ConfigError`: a parameter or the token is wrong, or the node is from before 0.6.0.
     - `NodeError`: the node failed.
 
     Args:
@@ -84,6 +94,13 @@ class Client(Contract):
             raise self._error(status)
         if endpoint.media_type != JSON:
             return self.received.decode()  # type: ignore[return-value]
+        field = _ALWAYS_SENT.get(endpoint.path)
+        if field is not None and field not in self._decode(dict[str, msgspec.Raw]):
+            raise errors.ConfigError(
+                f"the node at {self.url} runs a peerupgrade from before 0.6.0, whose answers this"
+                " release cannot read",
+                hint="upgrade that node to 0.6.0 first; until then, use its own command line",
+            )
         return self._decode(endpoint.response)
 
     async def stream(self, endpoint: Endpoint[Any, Q, R], request: Q) -> AsyncGenerator[R]:
@@ -106,6 +123,8 @@ class Client(Contract):
     async def _exchange(
         self, endpoint: Endpoint[Any, Q, R], request: Q, silence_max_s: float
     ) -> AsyncGenerator[tuple[int, AsyncIterator[bytes]]]:
+        check_visible("the URL of the node", self.url)
+        check_visible("the token", self.token)
         url = self._split_url()
         path, body = endpoint.path, b""
         headers = [("Host", url.netloc.rpartition("@")[2]), ("Connection", "close")]

@@ -49,12 +49,12 @@ class Running:
     # Its network namespace, or "" if unknown. `loopback_id` would not do: in a container, a
     # sandboxed unit can see another boot id than the commands beside it.
     namespace: str = field(default="", repr=False, compare=False)
-    # Its store without credentials; "" if it starts its own, and None for an older node.
-    store: str | None = field(default=None, repr=False, compare=False)
+    # Its store without credentials; "" if it starts its own.
+    store: str = field(default="", repr=False, compare=False)
 
 
 def publish(
-    cluster: str, name: str, url: str, token: str, certificate: str = "", store: str | None = None
+    cluster: str, name: str, url: str, token: str, certificate: str = "", store: str = ""
 ) -> Path | None:
     """Write a file that tells commands on this machine how to reach the node of this process.
 

@@ -1,8 +1,7 @@
 """All endpoints of the HTTP API: path, request, response and description.
 
 Routes, parameter checks, the OpenAPI document and the methods of `Client` are derived from these
-tables. The handlers are in `routes`, the types in `structs`. The classes here must not be renamed,
-because earlier releases have published them as base classes of `Client`.
+tables. The handlers are in `routes`, the types in `structs`.
 """
 
 from __future__ import annotations

@@ -22,7 +22,6 @@ from prometheus_client.metrics_core import Metric
 
 from peerupgrade.adapters.ports import Traffic
 from peerupgrade.api.node_view import ClusterReport, NodeView
-from peerupgrade.api.old_names import METRIC_LABELS
 from peerupgrade.base.telemetry.measurements import Durations, Measurements
 from peerupgrade.base.wording.described import Described
 from peerupgrade.core.explain.node_status import NodeStatus
@@ -283,11 +282,7 @@ def _histogram(name: MetricName, values: Mapping[str, Durations]) -> Metric:
 
 
 def _labelled(name: MetricName, samples: Iterable[tuple[Iterable[object], float]]) -> Metric:
-    # Old label names go on the same samples, so that sums stay right.
-    old = METRIC_LABELS.get(name, {})
-    labels = (*name.labels, *old)
-    family = GaugeMetricFamily(f"peerupgrade_{name}", name.meaning, labels=labels)
+    family = GaugeMetricFamily(f"peerupgrade_{name}", name.meaning, labels=name.labels)
     for given, value in samples:
-        values = dict(zip(name.labels, map(str, given), strict=True))
-        family.add_metric([values[old.get(label, label)] for label in labels], value)
+        family.add_metric(list(map(str, given)), value)
     return family

@@ -20,7 +20,7 @@ def plain_page(cluster: Cluster, members: Members, assessment: Assessment) -> st
         ("data version", cluster.data or "-"),
         ("master", cluster.master or "none"),
         *((f"job {job.name}", f"{job.state} on {job.node or 'no node'}") for job in cluster.jobs),
-        ("hold", "; ".join(f"{one.by}: {one.reason}" for one in cluster.all_holds) or "none"),
+        ("hold", "; ".join(f"{one.by}: {one.reason}" for one in cluster.holds) or "none"),
         ("as of", cluster.as_of or "-"),
     )
     rows = (

@@ -224,7 +224,7 @@ def why_response(
 
 
 def history_response(entries: Iterable[Mapping[str, str]]) -> status.History:
-    """Build the response of `/v1/history`; fields that older releases did not write are empty."""
+    """Build the response of `/v1/history`; fields that a stored entry lacks are empty."""
     return status.History(
         entries=tuple(
             status.HistoryEntry(
@@ -441,8 +441,6 @@ def _collection_progress(collection: progress.CollectionProgress) -> conversion.
         converter=collection.view.converter or None,
         parked=len(collection.view.parked),
         skipped=collection.view.skipped,
-        lost=dict(collection.lost.fields),
-        uncounted=collection.lost.uncounted,
     )
 
 

@@ -15,9 +15,9 @@ __all__ = ["Goal", "goal_of", "identified", "is_doing_it", "judge"]
 def goal_of(upgrade: Upgrade) -> Goal:
     """Return the rollout that `--wait` should follow after this response.
 
-    That is the rollout of the command. For a mere question, and from older nodes, it is the running
-    one, or else the last. If the rollout is rolling back, the goal is the end of that rollback.
-    Otherwise a rollback counts as a failure.
+    That is the rollout of the command. For a mere question, it is the running one, or else the
+    last. If the rollout is rolling back, the goal is the end of that rollback. Otherwise a rollback
+    counts as a failure.
     """
     if upgrade.accepted is not None:
         return Goal(upgrade.accepted.id, upgrade.accepted.rollback)

@@ -14,7 +14,6 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 
 from peerupgrade.adapters.clock import unix_ms
-from peerupgrade.adapters.compat.guide import with_old_headings
 from peerupgrade.adapters.threads import import_in_thread, in_thread
 from peerupgrade.api import overview, responses, ui
 from peerupgrade.api.assessing import doctor_findings
@@ -66,7 +65,7 @@ from peerupgrade.core.raising.migration_orders import MigrationOrder
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
-from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.core.rollout.script_slots import with_budget_left
 from peerupgrade.errors import ConfigError, DataError, RefusedError, UnavailableError
 from peerupgrade.guide.html import html_page, search_page
@@ -116,13 +115,13 @@ class Handlers:
 
     @_answers(Contract.guide)
     async def _guide(self, _: NoParameters) -> str:
-        return with_old_headings("index", await in_thread(html_page, "index", "guide/"))
+        return await in_thread(html_page, "index", "guide/")
 
     @_answers(Contract.guide_page)
     async def _guide_page(self, request: requests.GuidePage) -> str:
         if request.search.strip():
             return await in_thread(search_page, request.search)
-        return with_old_headings(request.topic, await in_thread(html_page, request.topic))
+        return await in_thread(html_page, request.topic)
 
     @_answers(Contract.ui)
     async def _ui(self, _: NoParameters) -> str:
@@ -268,6 +267,7 @@ class Handlers:
         # A new server has no cluster to assess, which the checks of the servers have said.
         if report.snapshot is not None and report.snapshot.record is not None:
             findings = doctor_findings(await overview.read_assessment(self._view, report), findings)
+        # Without `covers_members`, the command line of 0.6.0 would add these findings again.
         return status.Doctor(findings=findings, covers_members=True)
 
     @_answers(Contract.notify)
@@ -371,7 +371,12 @@ class Handlers:
 
     @_answers(Contract.parked_record)
     async def _parked_record(self, request: requests.ParkedKey) -> conversion.ParkedRecord:
-        found = await self._view.shared_data.parked(request.collection, request.key)
+        data = self._view.shared_data
+        find = data.skipped if request.skipped else data.parked
+        found = await find(request.collection, request.key)
+        if found is None and request.skipped:
+            message = f"record {request.key!r} of {request.collection!r} is not skipped"
+            raise HttpError(404, message, "peerupgrade history names the skipped records")
         if found is None:
             message = f"record {request.key!r} of {request.collection!r} is not parked"
             raise HttpError(404, message, "peerupgrade why lists parked records")
@@ -392,8 +397,13 @@ class Handlers:
     @_answers(Contract.resolve_parked)
     async def _resolve_parked(self, request: requests.ResolveParked) -> conversion.ResolvedRecords:
         name = f"{request.collection}/{request.key}" if request.key else request.collection
+        if request.lossy:
+            if request.action != "retry" or request.key:
+                hint = "leave the key out, and give the action retry"
+                raise HttpError(422, "a loss is accepted for all records of a collection", hint)
+            await self._view.shared_data.accept_loss(request.collection, request.lossy, request.by)
         if request.skipped:
-            return await self._restore_skipped(request, name)
+            return await self._resolve_skipped(request, name)
         keys: tuple[str, ...] = ()
         if request.action != "retry" and (snapshot := (await self._view.report()).snapshot):
             view = snapshot.whole_collections.get(request.collection, CollectionView())
@@ -402,25 +412,28 @@ class Handlers:
             Resolve(request.collection, request.key, request.action, request.by)
         )
         assert isinstance(reply, Resolved)
-        if not reply.count:
+        if not (reply.count or reply.replaced or request.lossy):
             hint = "peerupgrade why lists parked records"
-            if request.action == "retry":
-                hint += "; to bring back skipped ones, add --skipped"
+            if request.action != "skip":
+                hint += "; for skipped ones, add --skipped"
             raise HttpError(404, f"no parked records: {name!r}", hint)
-        return conversion.ResolvedRecords(count=reply.count, keys=keys, overwritten=reply.replaced)
+        return conversion.ResolvedRecords(
+            count=reply.count, keys=() if reply.replaced else keys, replaced=reply.replaced
+        )
 
-    async def _restore_skipped(
+    async def _resolve_skipped(
         self, request: requests.ResolveParked, name: str
     ) -> conversion.ResolvedRecords:
-        if request.action != "retry":
-            raise HttpError(422, "skipped records can only be retried", "give the action retry")
-        data = self._view.shared_data
-        reply = await data.restore_skipped(request.collection, request.key, request.by)
+        collection, key, by = request.collection, request.key, request.by
+        if request.action == "skip":
+            raise HttpError(422, "these records are skipped already", "retry or delete them")
+        if request.action == "retry":
+            reply: Reply = await self._view.shared_data.restore_skipped(collection, key, by)
+        else:
+            reply = await self._view.submit(Resolve(collection, key, "discard", by))
+        assert isinstance(reply, Resolved)
         if not (reply.count or reply.replaced or reply.unreadable):
-            hint = (
-                "peerupgrade data show counts them. Those from before a data repartition must be"
-                " read from the store itself; see peerupgrade guide store"
-            )
+            hint = "peerupgrade data show counts them"
             raise HttpError(404, f"no skipped records: {name!r}", hint)
         return conversion.ResolvedRecords.of(reply, keys=(), overwritten=0)
 
@@ -655,6 +668,11 @@ class Handlers:
     @_answers(Contract.start_downgrade)
     async def _start_downgrade(self, request: requests.StartDowngrade) -> status.ClusterRecord:
         command = await self._downgrade(request, request.by, request.reason)
+        if request.convert_back:
+            data = self._view.shared_data
+            await data.accept_loss_of_downgrade(command.version, request.lossy, request.by)
+        elif request.lossy:
+            raise HttpError(422, "only a conversion back loses fields", "add --convert-back")
         only_acting = RequestDowngrade(
             command.version, request.by, request.reason, request.convert_back
         )

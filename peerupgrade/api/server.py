@@ -12,7 +12,6 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from peerupgrade.adapters.compat.guide import SECTIONS
 from peerupgrade.api import ui
 from peerupgrade.api.certificates import ServerCertificate
 from peerupgrade.api.declare import JSON, Endpoint, Stream
@@ -20,7 +19,6 @@ from peerupgrade.api.endpoints import ENDPOINTS, Contract
 from peerupgrade.api.guard import Guard, HttpError, errors_as_json
 from peerupgrade.api.listener import Listener, open_listener
 from peerupgrade.api.node_view import NodeView
-from peerupgrade.api.old_names import encode, old_headers, rename_parameters
 from peerupgrade.api.routes import HANDLERS, Handlers
 from peerupgrade.api.structs.base import TEXT_MAX
 from peerupgrade.api.structs.status import Probe
@@ -73,21 +71,15 @@ def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.App
         else:
             has_head = not isinstance(endpoint, Stream)
             app.router.add_get(endpoint.path, route(endpoint), allow_head=has_head)
-    app.router.add_get("/", _lead_to("ui"))
-    for topic, section in SECTIONS.items():
-        app.router.add_get(f"{Contract.guide.path}/{topic}", _lead_to(section))
+    app.router.add_get("/", _lead_to_page)
     app.on_response_prepare.append(_protect_browsers)
     app.on_shutdown.append(cancel_slow)
     return app
 
 
-def _lead_to(address: str) -> _WebHandler:
-    """Make a handler that redirects to `address`, which may be relative to work behind proxies."""
-
-    async def redirect(_: web.Request) -> web.Response:
-        return web.Response(status=302, headers={"Location": address})
-
-    return redirect
+async def _lead_to_page(_: web.Request) -> web.Response:
+    """Redirect to the live page, by a relative address that also works behind a proxy."""
+    return web.Response(status=302, headers={"Location": "ui"})
 
 
 def _number(text: str) -> int | float:
@@ -115,7 +107,6 @@ async def _read_parameters(request: web.Request, endpoint: Endpoint[Any, Any, An
             raise HttpError(400, _said("query", error)) from error
     try:
         given = _DECODER.decode(await request.read() or b"{}")
-        given = rename_parameters(endpoint.request, given)
         return msgspec.convert(given, endpoint.request)
     except msgspec.ValidationError as error:
         raise HttpError(400, _said("body", error)) from error
@@ -158,8 +149,8 @@ async def _send(
     response = await answer
     status = 503 if isinstance(response, Probe) and not response.passes else 200
     json = endpoint.media_type == JSON
-    body = encode(response) if json else response.encode()
-    headers = {"Content-Type": endpoint.media_type, **old_headers(response)}
+    body = to_json(response) if json else response.encode()
+    headers = {"Content-Type": endpoint.media_type}
     return web.Response(body=body, status=status, headers=headers)
 
 

@@ -50,9 +50,9 @@ class Token:
 def read_tokens(path: str) -> tuple[Token, ...]:
     """Read lines of the form NAME SCOPE TOKEN, or raise a `ConfigError` that shows no token."""
     tokens = []
-    for number, line in entries(read_file(path, "the tokens in")):
+    for number, line in entries(read_file(path, "the tokens in"), path):
         words = [plain(word) for word in line.split()]
-        is_token = len(words) == 3 and len(words[2]) >= _CHARS_MIN and words[2].isprintable()
+        is_token = len(words) == 3 and len(words[2]) >= _CHARS_MIN
         if not is_token or words[1] not in _SCOPES:
             raise ConfigError(
                 f"line {number} of {path} is no token",

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, get_args
 
 from peerupgrade.adapters.posix import IS_POSIX, unsupported
 from peerupgrade.adapters.stdout import buffer_stdout, outlast_readers
-from peerupgrade.base.reading.guesses import means_store
+from peerupgrade.base.reading.guesses import known_by_other_word
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.cli.terminal.remedies import keep_options, pasteable
 from peerupgrade.core.model.names import escape_control_characters
@@ -86,11 +86,6 @@ def main(argv: Sequence[str] | None = None) -> int:
         hint = "activate the environment of peerupgrade, or install it with its dependencies"
         return _report_error(ConfigError(f"{sys.executable} lacks {error.name}", hint=hint))
 
-    from peerupgrade.adapters.compat.names import option_warnings
-    from peerupgrade.cli.commands import deprecation
-
-    for warning in filter(None, (deprecation(words), *option_warnings(words))):
-        print(f"peerupgrade: {warning}", file=sys.stderr)
     try:
         _check_version_option(words)
         result = _run(words)
@@ -222,8 +217,9 @@ def _message(error: CycloptsError) -> str:
             return f'there is no command "{words}": did you mean {meant}?'
     if isinstance(error, UnknownOptionError):
         option = (error.token.keyword or error.token.value).partition("=")[0]
-        if means_store(option) and any("--store" in one.names for one in error.argument_collection):
-            return f"Unknown option: {option}. Did you mean --store?"
+        names = [name for one in error.argument_collection for name in one.names]
+        if meant := known_by_other_word(option, names):
+            return f"Unknown option: {option}. Did you mean {meant}?"
         preview = _PREVIEWS.get(" ".join(error.command_chain or ()))
         if option == "--dry-run" and preview:
             return f"Unknown option: {option}. {preview}"
@@ -254,14 +250,14 @@ def _to_value(kind: Any, tokens: Sequence[Token]) -> Any:
     """
     from cyclopts import convert
 
-    from peerupgrade.base.reading.texts import variable
+    from peerupgrade.base.reading.texts import visible_variable
     from peerupgrade.cli.options.empty import check_not_empty
 
     for token in tokens:
         if token.source == "cli":
             check_not_empty(_WORDS.get(), token.keyword, token.value)
     tokens = [
-        token.evolve(value=variable(token.keyword))
+        token.evolve(value=visible_variable(token.keyword))
         if token.keyword and token.source == "env"
         else token
         for token in tokens

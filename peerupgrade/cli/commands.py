@@ -29,7 +29,6 @@ class Command:
         words: The words after `peerupgrade` on the command line.
         responds: The endpoint of the HTTP API whose response `-o json` prints, if any.
         prints: The type of any other JSON that the command prints, as `module:name`.
-        deprecated: What to use instead, if the command is deprecated.
         common: The options that `--help` explains, if there are too many to explain all.
     """
 
@@ -40,7 +39,6 @@ class Command:
     examples: str = ""
     responds: str = ""
     prints: str = ""
-    deprecated: str = ""
     common: str = ""
 
     @property
@@ -48,8 +46,7 @@ class Command:
         """The command's complete help text, with unwrapped paragraphs for the terminal to wrap."""
         paragraphs = [" ".join(text.split()) for text in self.details.split("\n\n")]
         examples = "\n".join(f"    {line}" for line in self.examples.strip().splitlines())
-        deprecated = self.deprecated and f"Deprecated: {self.deprecated}."
-        sections = (self.summary, deprecated, *paragraphs, "For example:", examples)
+        sections = (self.summary, *paragraphs, "For example:", examples)
         return "\n\n".join(part for part in sections if part)
 
 
@@ -82,22 +79,10 @@ def command_in(words: Sequence[str]) -> Command | None:
     return None
 
 
-def deprecation(words: Sequence[str]) -> str:
-    """Return the warning for a command line with a deprecated command; "" for any other one."""
-    command = command_in(words)
-    if command is None or not command.deprecated:
-        return ""
-    return f"{command.words} is deprecated: {command.deprecated}"
-
-
 def ending_with(word: str) -> list[str]:
     """Return the commands that end with a word, such as `upgrade logs` for `logs`."""
     every = (command for commands in GROUPS.values() for command in commands)
-    return [
-        command.words
-        for command in every
-        if command.words.split()[-1] == word and not command.deprecated
-    ]
+    return [command.words for command in every if command.words.split()[-1] == word]
 
 
 def add_commands(app: App) -> None:

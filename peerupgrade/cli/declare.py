@@ -20,7 +20,6 @@ class Declared(NamedTuple):
     run: Any  # the function
     responds: str
     prints: str
-    deprecated: str
     common: str
 
 
@@ -28,7 +27,7 @@ DECLARED: list[Declared] = []  # of all modules that were imported
 
 
 def command(
-    words: str, *, responds: str = "", prints: str = "", deprecated: str = "", common: str = ""
+    words: str, *, responds: str = "", prints: str = "", common: str = ""
 ) -> Callable[[_F], _F]:
     """Decorator: make a function a command of the command line, with its docstring as help.
 
@@ -40,13 +39,12 @@ def command(
         responds: The endpoint of the HTTP API whose response `-o json` prints, or "" if the command
             asks no node.
         prints: The type of any other JSON that the command prints, as `module:name`.
-        deprecated: What to use instead, if the command is deprecated.
         common: The options that `--help` explains, if there are too many to explain all. It then
             shows only the first of the further paragraphs, too.
     """
 
     def declare(run: _F) -> _F:
-        DECLARED.append(Declared(words, run, responds, prints, deprecated, common))
+        DECLARED.append(Declared(words, run, responds, prints, common))
         if not iscoroutinefunction(run):
             return run
         # Imported here, because it loads asyncio, which the other commands do not need.

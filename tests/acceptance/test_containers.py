@@ -20,7 +20,6 @@ from benchmarks.containers import Host
 from peerupgrade import Client
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
-from tests.support import releases
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio
@@ -101,7 +100,7 @@ async def test_requests_and_starts_do_not_need_the_store(platform):
         await asyncio.sleep(0.2)
     assert (await first.ask("/note"))[0] == 500
     assert await late.ask("/page") == (200, "False")
-    assert "does not know whether titles is active" in (await late.ask("/gate"))[1]
+    assert (await late.ask("/gate"))[0] == 503
     await platform.store.start()
     await behaves_as(late, "cents")
     assert (await late.ask("/note"))[0] == 200
@@ -243,35 +242,3 @@ async def test_an_ephemeral_agent_is_a_sidecar(platform, tmp_path):
         agent.terminate()
         await agent.communicate()
     assert json.loads((await platform.command("members", "--json"))[1])["members"] == []
-
-
-@pytest.fixture
-def older_release(tmp_path_factory):
-    """The last release that knows no bake time."""
-    home = tmp_path_factory.mktemp("older")
-    (wheel,) = (releases.DIRECTORY / "0.2.0.dev1").glob("*.whl")
-    with releases.running(releases.unpack(wheel, home / "packages"), home / "home") as release:
-        yield release
-
-
-async def test_a_master_of_an_older_release_does_not_skip_the_bake_time(
-    older_release, platform, agents, tmp_path
-):
-    versions = tmp_path / "versions"
-    versions.write_text("titles\ncents\n")
-    (tmp_path / "a.version").write_text("titles")
-    agents.releases["a"] = older_release
-    agents.start("a", version_scheme="list", version_list=str(versions))
-    await platform.shows("history", "formed")
-    new = await platform.start(NEW, bake_s=2)
-    agents.install("a", "cents")
-    await platform.shows("status", "2 with cents")
-    await asyncio.sleep(4)  # a raise would need milliseconds
-    assert "needs a master with protocol level 4" in (await platform.command("why"))[1]
-    assert await new.ask("/gate") == (200, "titles")
-
-    async def has_risen():
-        await agents.ask("a", "master", "resign")
-        return await new.ask("/gate") == (200, "cents")
-
-    await eventually(has_risen, interval_s=1)

@@ -1,12 +1,14 @@
 """The commands that convert records back, show them or delete them, with real nodes and servers."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
 from peerupgrade.core.messages.requests import ReleaseHold
-from peerupgrade.errors import ExitCode, RefusedError
+from peerupgrade.errors import ConfigError, ExitCode, RefusedError
 from tests.runtime.collections.conftest import register_1, register_2
+from tests.support.operator_client import operator_client
 
 pytestmark = pytest.mark.asyncio
 
@@ -44,11 +46,14 @@ async def test_the_preview_names_the_losses_and_the_old_release_reads_everything
 
     _, said = await run(walk, "rollback 1.0 --convert-back")
     assert "3 records to convert back to format 1.0" in said
-    assert "a trial of every record loses or changes: style.colour data" in said
+    assert "a trial of every record loses or changes: style" in said
+    assert "--lossy notes:style" in said
     assert "carts 1 record kept unchanged" in said
     assert (await notes.get("k1")).format == "2.0"
 
     code, said = await run(walk, "downgrade start 1.0 --convert-back --wait")
+    assert (code, (await walk.record()).downgrades) == (ExitCode.NOT_SETTLED, 0), said
+    code, said = await run(walk, "downgrade start 1.0 --convert-back --wait --lossy notes:style")
     assert code == ExitCode.OK, said
     assert {record.format async for record in notes.scan()} == {"1.0"}
     old = await walk.again("a", "1.0", register_1)
@@ -70,6 +75,57 @@ async def test_a_parked_record_ends_the_wait_and_can_be_seen_and_repaired(walk):
     assert (code != ExitCode.OK, "milk" in said) == (True, False)
     await notes.put("odd", {"text": "", "words": 0})
     await (await walk.start("old", "1.0", register_1)).wait_operating()
+
+
+@pytest.mark.parametrize("partitions", [1, 2])
+async def test_an_operator_accepts_a_loss_without_a_deploy(walk, partitions):
+    notes = await with_notes(walk, partitions=partitions)
+    await notes.put("padded", "buy tea ")
+    trims = partial(register_2, upgrade=lambda text: {"text": text.strip()})
+    node = await walk.again("a", "2.0", trims)
+    blocker = await walk.blocked("parked", "notes/padded", "data retry '--lossy=*' notes")
+    assert "it would lose or change (the value)" in blocker.evidence
+    await walk.command("data", "retry", "--lossy=*", "notes")
+    await node.wait_migrated("2.0")
+    assert (await node.collection("notes").get("padded")).format == "2.0"
+
+
+async def test_a_skipped_record_blocks_a_repartition_and_is_converted_when_it_returns(walk):
+    broken = {"odd"}
+
+    def upgrade(text):
+        return {"text": text if text not in broken else 1 / 0}
+
+    await (await with_notes(walk)).put("odd", "odd")
+    node = await walk.again("a", "2.0", partial(register_2, upgrade=upgrade))
+    await walk.blocked("parked", "notes/odd")
+    await walk.command("data", "skip", "notes", "odd")
+    await node.wait_migrated("2.0")
+    code, said = await run(walk, "data repartition 2")
+    assert (code, "data retry --skipped notes" in said) == (ExitCode.REFUSED, True)
+    assert "'odd'" in (await run(walk, "data inspect notes odd --skipped"))[1]
+    broken.clear()
+    await walk.command("data", "retry", "--skipped", "notes")
+
+    async def is_converted():
+        return (await node.collection("notes").get("odd")).format == "2.0"
+
+    await walk.until(is_converted)
+
+
+async def test_a_store_that_evicts_any_key_takes_no_records(walk):
+    await walk.form("a", register=register_1)
+    notes = walk.nodes["a"].collection("notes")
+    async with operator_client(walk.server.url) as client:
+        await client.config_set("maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+        try:
+            with pytest.raises(ConfigError, match="CONFIG SET maxmemory-policy noeviction"):
+                await notes.put("k", "buy milk")
+            assert await notes.get("k") is None
+            await client.config_set("maxmemory-policy", "noeviction")
+            assert await notes.put("k", "buy milk")
+        finally:
+            await client.config_set("maxmemory", "0", "maxmemory-policy", "noeviction")
 
 
 async def test_a_wait_fails_if_the_conversion_is_aborted(walk):

@@ -13,7 +13,7 @@ import psutil
 import pytest
 
 from peerupgrade.cli.look_up.schema import schema_of
-from peerupgrade.lab.demo.service import member_names
+from peerupgrade.demo.service import member_names
 from tests.support.system import is_alive
 from tests.support.waiting import wait_until
 

@@ -12,7 +12,6 @@ import pytest
 
 from peerupgrade.errors import ExitCode
 from tests.support.process import popen
-from tests.support.releases import RELEASES, running, unpack
 from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.asyncio
@@ -167,19 +166,12 @@ async def test_a_step_that_kills_its_agent_needs_no_operator(host):
 
 
 @trial
-@pytest.mark.parametrize(("version", "runs"), [("0.2.0", 2), ("0.3.0", 1)])
-async def test_a_step_that_an_older_agent_began_needs_no_operator(
-    host, tmp_path_factory, version, runs
-):
-    """Since 0.3.0, an agent notes that its own step has ended it."""
-    home = tmp_path_factory.mktemp("older")
-    (wheel,) = (RELEASES[-1].parent / version).glob("*.whl")
-    with running(unpack(wheel, home / "packages"), home / "home") as release:
-        host.agents.releases["a"] = release
-        await host.start_agent("kill $PPID; sleep 600")
-        del host.agents.releases["a"]
-        await host.succeeds("upgrade start 2.0")
-        assert await host.runs_until("2.0") == ["2.0"] * runs
+async def test_a_step_that_the_last_release_began_runs_once(host, last_release):
+    host.agents.releases["a"] = last_release
+    await host.start_agent("kill $PPID; sleep 600")
+    del host.agents.releases["a"]
+    await host.succeeds("upgrade start 2.0")
+    assert await host.runs_until("2.0") == ["2.0"]
 
 
 @trial

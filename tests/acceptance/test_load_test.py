@@ -18,10 +18,10 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.cli import main
 from peerupgrade.cli.look_up.schema import schema_of
 from peerupgrade.errors import ExitCode
-from peerupgrade.lab.loadtest import report
-from peerupgrade.lab.loadtest.run import LoadTestResult, _nodes_max
-from peerupgrade.lab.loadtest.store import StoreFacts, StorePlace, store_place
-from tests.lab.loadtest.running import load_test, with_code
+from peerupgrade.loadtest import report
+from peerupgrade.loadtest.run import LoadTestResult, _nodes_max
+from peerupgrade.loadtest.store import StoreFacts, StorePlace, store_place
+from tests.loadtest.running import load_test, with_code
 from tests.support.waiting import wait_until
 
 
@@ -114,7 +114,7 @@ def pretend(monkeypatch, result, error=None):
             cleanup.callback(print, "cleaning up")
             raise error
 
-    monkeypatch.setattr("peerupgrade.lab.loadtest.run.run_load_test", run_load_test)
+    monkeypatch.setattr("peerupgrade.loadtest.run.run_load_test", run_load_test)
 
 
 def test_an_early_end_prints_the_results_and_its_cause_before_the_cleanup(capsys, monkeypatch):
@@ -195,7 +195,7 @@ async def test_it_measures_a_store_that_is_named_in_a_file_and_refuses_info(tmp_
     config = ["user app on >secret ~* &* +@all -info"]
     async with EmbeddedServer(tmp_path / "store", tcp=True, extra_config=config) as server:
         (tmp_path / "url").write_text(f"redis://app:secret@127.0.0.1:{urlsplit(server.url).port}\n")
-        env = with_code(tmp_path, "from peerupgrade.lab.loadtest import run; run._LOCK_TTL_S = 3.0")
+        env = with_code(tmp_path, "from peerupgrade.loadtest import run; run._LOCK_TTL_S = 3.0")
         env["PEERUPGRADE_STORE_FILE"] = str(tmp_path / "url")
         found = load_test("--nodes 2 --versions 1 --processes 1", env=env)
     assert (found["is_store_anonymous"], found["nodes_max"]) == (True, 0)

@@ -1,10 +1,11 @@
 """Agents and programs with the last release of peerupgrade and with this one, in one cluster."""
 
+import asyncio
 import json
 import os
 import signal
 import subprocess
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from redis.asyncio import Redis
 import peerupgrade
 from peerupgrade.cli.commands import GROUPS
 from peerupgrade.errors import ExitCode
+from tests.acceptance import writer
 from tests.acceptance.agents import eventually
 from tests.acceptance.test_rollout import commands
 from tests.support.command_line import ARGUMENTS
@@ -23,6 +25,8 @@ pytestmark = pytest.mark.asyncio
 
 NOTES = Path(__file__).with_name("notes.py")
 OLD, NEW = "ab", "cd"
+LAST, THIS = last_wheel().parent.name, peerupgrade.__version__
+TOKEN, RESTING = "0123456789abcdef", 200
 ANSWERS = (ExitCode.OK, ExitCode.REFUSED, ExitCode.NOT_SETTLED, ExitCode.NOT_FOUND)
 
 
@@ -118,7 +122,7 @@ async def test_programs_of_two_releases_share_data_that_changes_its_format(agent
             place = {"state_dir": str(agents.directory / program.name)}
             await program.start({**settings, **place, "store": agents.settings["STORE"]})
         releases = [(await program.hear("ready"))["ready"] for program in programs]
-        assert releases == [last_wheel().parent.name, peerupgrade.__version__]
+        assert releases == [LAST, THIS]
         for program in programs:
             await program.ask("put", do="put", key=program.name, text="buy milk")
         for program in programs:
@@ -136,6 +140,118 @@ async def test_programs_of_two_releases_share_data_that_changes_its_format(agent
         for program in programs:
             for key in ("old", "new"):
                 assert await program.ask("note", do="get", key=key) == ["buy milk", 2, "2.0"]
+
+
+class Roll:
+    """Three programs that write all the time, each with either release of peerupgrade."""
+
+    def __init__(self, store, directory, last_release):
+        self.store, self.directory, self.version = store, directory, "1.0"
+        self.packages = {LAST: last_release.directory, THIS: Path.cwd()}
+        self.programs, self.clients, self.releases = {}, {}, {}
+        self.written = dict.fromkeys(writer.NAMES, 0)
+
+    async def start(self, name, release):
+        program = Process(name, writer.__file__, PYTHONPATH=str(self.packages[release]))
+        settings = {"name": name, "installed": self.version, "store": self.store, "token": TOKEN}
+        # With such a lease, a busy machine does not change the master in the middle of a raise.
+        settings |= {"bootstrap_expect": 3, "lock_ttl_s": 30, "quarantine_s": 0.1}
+        settings |= {"state_dir": str(self.directory / name), "written": self.written[name]}
+        await program.start(settings)
+        self.programs[name] = program
+        said = await program.hear("ready", "exit")
+        assert said.get("ready") == release
+        self.clients[name], self.releases[name] = peerupgrade.Client(said["url"], TOKEN), release
+
+    async def stop(self, name):
+        self.written[name] = await self.programs[name].ask("stopped", do="stop")
+        assert await self.programs[name].hear("exit") == {"exit": 0}
+        await self.programs.pop(name).end()
+
+    async def replace(self, name, release):
+        await self.stop(name)
+        await self.start(name, release)
+        await self.all_write()
+
+    async def all_write(self):
+        for program in self.programs.values():
+            assert await program.ask("written", do="wait")
+
+    async def lead_with(self, release):
+        """Let masters resign until one has this release, and return the cluster's state then."""
+
+        async def led():
+            now = await self.clients["a"].cluster()
+            if now.master and (await self.clients[now.master].node()).epoch == now.epoch:
+                if self.releases[now.master] == release:
+                    return now
+                with suppress(peerupgrade.RefusedError):  # it has resigned already
+                    await self.clients[now.master].resign()
+            return None
+
+        return await eventually(led)
+
+    async def raise_to(self, version, *, master):
+        """Raise the version under a master with this release, and wait for the conversion."""
+        before, self.version = await self.lead_with(master), version
+        for program in self.programs.values():
+            program.tell(do="install", version=version)
+
+        async def converted():
+            now = await self.clients[before.master].cluster()
+            return now if now.data == version and now.settled else None
+
+        after = await eventually(converted)
+        assert (after.master, after.epoch) == (before.master, before.epoch)
+        (counts,) = after.collections
+        assert counts.records_by_format == {version: RESTING + len(writer.NAMES) * writer.SLOTS}
+        await self.all_write()
+
+    @asynccontextmanager
+    async def visit(self):
+        """Yield the collection, through a node that is a member only meanwhile."""
+        settings = {"installed": self.version, "store": self.store, "quarantine_s": 0.1}
+        node = peerupgrade.Node(peerupgrade.Settings(observer=True, **settings))
+        counts = writer.with_counts(node)
+        async with node:
+            yield counts
+
+
+async def test_a_cluster_under_writes_rolls_to_this_release_and_back(store, last_release, tmp_path):
+    roll = Roll(store.url, tmp_path, last_release)
+    resting = {f"resting {number}": writer.value_of(number) for number in range(RESTING)}
+    try:
+        await asyncio.gather(*(roll.start(name, LAST) for name in writer.NAMES))
+        async with roll.visit() as counts:  # only conversions write these records again
+            for key, value in resting.items():
+                await counts.put(key, value)
+        await roll.all_write()
+
+        await roll.replace("a", THIS)
+        await roll.raise_to("2.0", master=LAST)
+        await roll.replace("b", THIS)
+        await roll.raise_to("3.0", master=THIS)
+        await roll.replace("c", THIS)
+
+        await roll.replace("a", LAST)
+        await roll.raise_to("4.0", master=THIS)
+        await roll.replace("b", LAST)
+        await roll.raise_to("5.0", master=LAST)
+        await roll.replace("c", LAST)
+        await roll.raise_to("6.0", master=LAST)
+
+        async with roll.visit() as counts:
+            for name in writer.NAMES:
+                await roll.stop(name)
+            found = {record.key: record.value async for record in counts.scan()}
+    finally:
+        for program in roll.programs.values():
+            await program.end()
+    assert found == resting | {
+        f"{name} {slot}": writer.value_of(number)
+        for name, number in roll.written.items()
+        for slot in range(writer.SLOTS)
+    }
 
 
 @pytest.mark.trial

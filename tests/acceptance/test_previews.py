@@ -95,34 +95,30 @@ async def test_the_preview_of_a_rollback_stops_in_time_and_says_so(walk, monkeyp
     assert "loses nothing" not in said
 
 
-async def test_what_is_written_after_the_preview_is_named_at_the_end(walk):
+async def test_what_no_preview_has_seen_is_parked_and_survives_an_abort(walk):
     await with_notes(walk, partitions=2)
     notes = await upgrade(walk, register_2)
     assert "loses nothing" in (await run(walk, "downgrade plan 1.0 --convert-back"))[1]
-    for key in "abcdef":
-        await notes.put(key, {"text": "", "words": 0, "coupon": "secret"})
-    _, said = await run(walk, "downgrade start 1.0 --convert-back --wait --json")
-    lost = "lost or changed coupon in 6 records"
-    assert (lost in said, "secret" in said) == (True, False)
-    assert await history_of(walk, "converted back") == [f"notes: {lost}"]
-
+    await notes.put("a", {"text": "", "words": 0, "coupon": "secret"})
+    code, said = await run(walk, "downgrade start 1.0 --convert-back --wait --json")
+    assert (code != ExitCode.OK, "secret" in said) == (True, False)
+    await walk.blocked("parked", "notes/a", "--lossy=coupon")
     await walk.command("release")
     await walk.data_is("2.0")
-    assert lost in (await run(walk, "data show"))[1]
-    assert "lost" not in (await run(walk, "downgrade start 1.0 --convert-back --wait"))[1]
+    assert (await notes.get("a")).value["coupon"] == "secret"
 
 
-@pytest.mark.trial
-async def test_an_aborted_conversion_names_its_losses_too(walk):
+async def test_an_accepted_loss_ends_with_its_conversion(walk):
     await with_notes(walk)
     notes = await upgrade(walk, register_2)
-    await notes.put("odd", ODD)
-    await notes.put("k1", {"text": "", "words": 0, "coupon": "secret"})
-    _, said = await run(walk, "downgrade start 1.0 --convert-back --wait")
-    assert "lost or changed coupon in 1 record" in said
+    await notes.put("a", with_coupon := {"text": "", "words": 0, "coupon": "secret"})
+    await run(walk, "downgrade start 1.0 --convert-back --wait --lossy notes:coupon")
+    assert await history_of(walk, "loss accepted") == ["notes: coupon"]
     await walk.command("release")
     await walk.data_is("2.0")
-    assert "coupon in 1 record" in (await history_of(walk, "raised"))[0]
+    await notes.put("a", with_coupon)
+    await run(walk, "downgrade start 1.0 --convert-back --wait --json")
+    await walk.blocked("parked", "notes/a")
 
 
 async def test_a_rollback_that_is_stuck_does_not_say_that_no_action_is_needed(walk):
@@ -160,9 +156,13 @@ async def test_a_record_that_returns_after_its_rollback_is_converted_again(walk)
     await stuck_on_odd_notes(walk, "odd")
     await walk.command("data", "skip", "notes")
     await walk.until(lambda: history_of(walk, "converted back"))
-    assert "1.0 cannot read format 2.0" in (await run(walk, "data retry notes --skipped"))[1]
+    assert "cannot be converted to format 1.0" in (await run(walk, "data retry notes --skipped"))[1]
     await walk.blocked("parked", "notes/odd")
-    assert "through data retry --skipped" in (await run(walk, "why"))[1]
+
+    async def is_explained():
+        return "through data retry --skipped" in (await run(walk, "why"))[1]
+
+    await walk.until(is_explained)
 
 
 async def test_deleting_parked_records_asks_on_a_terminal_and_names_them(walk, monkeypatch):
@@ -190,11 +190,13 @@ async def test_no_skipped_record_vanishes_without_a_word(walk, partitions):
     await walk.data_is("2.0")
     await notes.put("odd", ODD)
     await run(walk, "downgrade start 1.0 --convert-back --wait")
-    assert "1 earlier skipped value" in (await run(walk, "data skip notes"))[1]
+    assert "data delete --skipped notes KEY" in (await run(walk, "data skip notes"))[1]
+    await walk.blocked("parked", "notes/odd")
+    await walk.command("data", "delete", "--skipped", "notes", "odd")
+    await walk.command("data", "skip", "notes")
     await walk.data_is("1.0")
     await walk.until(lambda: history_of(walk, "converted back"))
-    assert "1 skipped record of 'notes'" in (await run(walk, "data repartition 4 --wait"))[1]
-    assert "data repartition" in (await run(walk, "data retry notes --skipped"))[1]
+    assert "notes has 1 skipped record" in (await run(walk, "data repartition 4 --wait"))[1]
 
 
 async def test_a_result_that_the_older_format_cannot_decode_is_parked(walk):

@@ -7,7 +7,6 @@ import re
 import shlex
 import shutil
 import signal
-from pathlib import Path
 
 import pytest
 
@@ -23,7 +22,6 @@ from tests.acceptance.test_remedies import Stepping, Switching, with_notes
 from tests.acceptance.test_rollout_remedies import Probed, Turns, rolls
 from tests.runtime.collections.conftest import register_1, register_2
 from tests.support.operator_client import operator_client
-from tests.support.releases import running, unpack
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio
@@ -155,22 +153,6 @@ async def test_a_dead_host_beside_a_restarted_store(agents, operator, store):
     await operator.is_refused("upgrade start 2.0", Rule.UNVERIFIED, advice)
     await operator.runs(advice)
     await operator.repeats("upgrade start 2.0")
-
-
-async def test_an_agent_with_an_old_peerupgrade(agents, operator, tmp_path):
-    (wheel,) = Path("tests/releases/0.2.0.dev0").glob("*.whl")
-    with running(unpack(wheel, tmp_path / "old"), tmp_path / "home") as old:
-        agents.releases = {"b": old}
-        agents.start("b")
-        await acts_at(agents, "b", "1.0")
-        agents.start("a")
-        await acts_at(agents, "a", "1.0")
-        command = "restart"
-        await operator.is_refused(command, Rule.OLDER_RELEASE, "replace it")
-        agents.signal("b", signal.SIGTERM)
-        agents.releases = {}
-        agents.start("b")
-        await operator.repeats(command)
 
 
 # --- rollouts -------------------------------------------------------------------------------------
@@ -327,7 +309,7 @@ async def test_a_member_that_has_not_switched(walk, operator):
 async def test_a_downgrade_that_a_member_has_not_confirmed(walk, operator):
     await walk.form("a", installed="3.0", lowest_supported="1.0")
     await (await walk.start("b", "3.0", lowest_supported="1.0")).wait_operating()
-    await walk.freed("not_confirmed", "b")
+    await walk.confirmed("b")
     await walk.crash("b")
     await operator.repeats("downgrade start 2.0")
     await walk.blocked("hold", "")
@@ -342,7 +324,7 @@ async def test_a_downgrade_that_no_master_has_decided(walk, operator):
     await walk.form("b", installed="2.0", lowest_supported="1.0", lock_ttl_s=600)
     node = await walk.start("a", "2.0", lowest_supported="1.0")
     await node.wait_settled("2.0")
-    await walk.freed("not_confirmed", "a")
+    await walk.confirmed("a")
     await walk.crash("b")
     await node.operations.run_command(RequestDowngrade(parse_version("1.0"), "ann"))
     command = "data repartition 2"

@@ -46,6 +46,19 @@ async def test_older_version(walk):
     await walk.freed("older_version", "b")
 
 
+@walks("outdated_peerupgrade")
+async def test_outdated_peerupgrade(walk, monkeypatch):
+    await walk.form("a")
+    with monkeypatch.context() as patch:
+        patch.setattr("peerupgrade.runtime.life.declaration.__version__", "0.5.9")
+        await walk.start("b", "2.0")
+    walk.nodes["a"].installed_changed("2.0")
+    await walk.blocked("outdated_peerupgrade", "b", "upgrade peerupgrade on b to 0.6.0 first")
+    await walk.again("b", "2.0")
+    await walk.freed("outdated_peerupgrade", "b")
+    await walk.data_is("2.0")
+
+
 @walks("away")
 @pytest.mark.parametrize("gone", [False, True])
 async def test_away(walk, gone):

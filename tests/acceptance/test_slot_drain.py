@@ -11,7 +11,6 @@ import pytest_asyncio
 
 from benchmarks.load import Load
 from peerupgrade.errors import ExitCode
-from tests.support.releases import unpack
 from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.asyncio
@@ -139,18 +138,3 @@ async def test_without_the_store_a_node_is_undrained_and_can_stop(service, store
     await until((service.home / "ready").exists)
     await service.stop()
     assert "is not drained" in (service.home / "a.log").read_text()
-
-
-@pytest.mark.trial
-async def test_a_return_to_a_release_that_would_not_undrain_drains_nothing(agents, this_release):
-    service, older = Service(agents), agents.directory / "older"
-    unpack(next(Path("tests/releases/0.2.0.dev3").glob("*.whl")), older)
-    agents.releases["a"] = this_release
-    agents.forks = None
-    service.start()
-    await eventually(lambda: service.has_health("healthy"))
-    assert await service.succeeds("slot take a --wait")
-    (agents.directory / "a.release").unlink()
-    (agents.directory / "a.release").symlink_to(older)
-    await service.stop()
-    assert service.steps() == []

@@ -71,6 +71,16 @@ class Walk(Cluster):
         except TimeoutError:
             raise AssertionError(f"{code} {subject!r} stays: {await self.why(asked)}") from None
 
+    async def confirmed(self, name):
+        """Wait until the store knows that a new member operates. Its blocker may appear late."""
+
+        async def is_known():
+            member = (await self.nodes[name].operations.report()).snapshot.members.get(name)
+            return member is not None and member.operating is not None
+
+        await self.until(is_known)
+        await self.freed("not_confirmed", name)
+
     async def command(self, *words):
         (name, *_) = self.nodes
         code, _, said = await self.agents.ask(name, *words)

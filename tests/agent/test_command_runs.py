@@ -7,6 +7,7 @@ import os
 import signal
 import sys
 import tempfile
+from asyncio.base_subprocess import BaseSubprocessTransport
 from pathlib import Path
 
 import psutil
@@ -15,7 +16,7 @@ import pytest
 from peerupgrade.agent.commands import descendants as module
 from peerupgrade.agent.commands.command_runs import StepPrograms, ask_program
 from peerupgrade.agent.commands.descendants import Descendants
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, TimeLimitError
 from tests.support.system import is_alive
 from tests.support.waiting import until
 
@@ -108,6 +109,21 @@ async def test_a_program_whose_session_cannot_be_recorded_is_ended(tmp_path, mon
     with pytest.raises(ConfigError, match=rf"{tmp_path} cannot be written \(No space left"):
         await programs.run("x", "sleep 600", timeout_s=60, variables={}, leaves_program=True)
     assert not is_alive(sessions[0])
+
+
+@pytest.mark.asyncio
+async def test_the_end_of_a_killed_command_is_awaited(monkeypatch):
+    """On a busy machine, the event loop learns of that end later than the process table does."""
+    reported, report = [], BaseSubprocessTransport._process_exited
+
+    def report_late(transport, status):
+        loop = asyncio.get_running_loop()
+        loop.call_later(0.3, lambda: (reported.append(status), report(transport, status)))
+
+    monkeypatch.setattr(BaseSubprocessTransport, "_process_exited", report_late)
+    with pytest.raises(TimeLimitError):
+        await ask_program("x", "sleep 600", timeout_s=0.05)
+    assert reported == [-signal.SIGKILL]
 
 
 STARTS = """

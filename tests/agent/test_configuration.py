@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 
-from peerupgrade import Node, settings
+from peerupgrade import Node
 from peerupgrade.agent.config.configuration import DECLARED, read_configuration, warnings
 from peerupgrade.agent.config.settings import DECLARED as OF_AGENT
 from peerupgrade.agent.config.settings import AgentSettings
@@ -67,22 +67,17 @@ def test_a_label_may_have_the_name_of_a_setting(run, started, tmp_path):
 
 def test_commas_between_labels_make_two(run, started, monkeypatch):
     monkeypatch.setenv("PEERUPGRADE_LABELS", 'rack="a",upgrade=last')
-    said = "has a text with two readings, which is taken as 2 items (rack, upgrade)"
-    assert f"--labels {said}" in one_line(run("node", *REQUIRED, "--labels", "rack=a,upgrade=last"))
-    assert run("node", *REQUIRED)[0] == ExitCode.OK
+    assert run("node", *REQUIRED, "--labels", "rack=a,upgrade=last") == (0, "", "")
+    assert run("node", *REQUIRED) == (0, "", "")
     assert [one.settings.labels for one in started] == [{"rack": "a", "upgrade": "last"}] * 2
-    monkeypatch.setenv("PEERUPGRADE_LABELS", "rack=a,upgrade=last")
-    assert f"PEERUPGRADE_LABELS {said}" in one_line(run("node", *REQUIRED))
 
 
-def one_line(ran):
-    return " ".join(ran[2].split())
-
-
-def test_a_label_may_contain_commas(run, started):
-    assert "as one item (dn)" in one_line(run("node", *REQUIRED, "--labels", "dn=CN=a,OU=b"))
-    assert run("node", *REQUIRED, "--labels", 'note="a,b=c"') == (0, "", "")
-    assert [one.settings.labels for one in started] == [{"dn": "CN=a,OU=b"}, {"note": "a,b=c"}]
+def test_a_label_with_two_readings_needs_quotes(run, started):
+    code, _, err = run("node", *REQUIRED, "--labels", "dn=CN=a,OU=b")
+    assert code == ExitCode.USAGE
+    assert """as in --labels='dn="VALUE"'""" in " ".join(err.split())
+    assert run("node", *REQUIRED, '--labels=dn="CN=a,OU=b"') == (0, "", "")
+    assert [one.settings.labels for one in started] == [{"dn": "CN=a,OU=b"}]
 
 
 @pytest.mark.parametrize(("table", "setting"), [("labels", "cluster"), ("label_commands", "zone")])
@@ -171,8 +166,8 @@ def test_paths_may_begin_at_the_home_directory(tmp_path, monkeypatch):
         "token": "secret",
     }
     assert found.agent.run_listen == (str(tmp_path / "home" / "socket"),)
-    (tmp_path / "~" / "state").mkdir(parents=True)  # by an older release
-    assert read_configuration(options, "~/own.toml").node["state_dir"] == "~/state"
+    (tmp_path / "~" / "state").mkdir(parents=True)
+    assert read_configuration(options, "~/own.toml") == found
 
 
 def test_variables_in_paths_are_refused(run):
@@ -202,6 +197,14 @@ def test_an_empty_pipe_is_named(tmp_path, monkeypatch):
 def test_a_variable_in_another_case_is_named(run, started, monkeypatch, name):
     monkeypatch.setenv(name, "a")
     assert "has no effect: did you mean PEERUPGRADE_ZONE?" in run("node", *REQUIRED)[2]
+
+
+def test_look_command_leads_to_its_present_name(run, started, monkeypatch, tmp_path):
+    (path := tmp_path / "node.toml").write_text('look_command = "true"')
+    assert "is_done_command" in run("node", *REQUIRED, "--config", str(path))[2]
+    assert "--is-done-command?" in run("node", *REQUIRED, "--look-command", "true")[2]
+    monkeypatch.setenv("PEERUPGRADE_LOOK_COMMAND", "true")
+    assert "did you mean PEERUPGRADE_IS_DONE_COMMAND?" in run("node", *REQUIRED)[2]
 
 
 def test_quotes_around_a_variable_are_ignored_and_named(run, started, monkeypatch):
@@ -239,22 +242,6 @@ def test_the_file_is_named_by_option_or_environment(run, started, tmp_path, monk
     monkeypatch.setenv("PEERUPGRADE_CONFIG", "env.toml")
     assert zone() == "env"
     assert zone("--config", "option.toml") == "option"
-
-
-def test_a_deprecated_setting_works_and_warns(run, started, tmp_path, monkeypatch, caplog):
-    old = replace(DECLARED["zone"], deprecated="give labels")
-    monkeypatch.setitem(DECLARED, "zone", old)
-    monkeypatch.setitem(settings.DECLARED, "zone", old)
-    (tmp_path / "peerupgrade.toml").write_text('zone = "file"')
-    monkeypatch.setenv("PEERUPGRADE_ZONE", "variable")
-    with pytest.warns(DeprecationWarning, match="^zone is deprecated: give"):
-        assert run("node", *REQUIRED, "--zone", "option")[0] == 0
-    assert started[-1].settings.zone == "option"
-    assert [said.partition(" is deprecated")[0] for said in caplog.messages] == [
-        "zone in peerupgrade.toml",
-        "PEERUPGRADE_ZONE",
-        "--zone",
-    ]
 
 
 def test_the_reference_is_a_file_with_every_setting_at_its_default(run):
@@ -532,7 +519,7 @@ def test_a_wrong_variable_is_named(run, started, monkeypatch, variable, text):
             for name in ("join", "advertise", "keyring")
         ),
         ((*REQUIRED, "--zone", "z" * 129), "give text of at most 128 characters"),
-        ((*REQUIRED, "--zone", "\udce9"), "zone and labels are not valid text"),
+        ((*REQUIRED, "--zone", "\udce9"), "--zone is not UTF-8"),
         (
             (*REQUIRED, *(word for n in range(33) for word in ("--labels", f"l{n}=x"))),
             "give a table of at most 32 labels of at most 128 characters",
@@ -559,14 +546,21 @@ def test_a_command_that_needs_a_shell_is_refused_at_the_start(name):
 def test_only_an_ephemeral_node_ignores_the_stay_of_the_image(run, started, monkeypatch, kind):
     monkeypatch.setenv("PEERUPGRADE_ON_STOP", "stay")
     assert Settings.from_env(name="n1", installed="1.0").on_stop == "stay"
-    assert Settings.from_env(installed="1.0", **{kind: True}).on_stop == "leave"
+    assert Settings.from_env(installed="1.0", **{kind: True}).on_stop is None
     assert run("node", *REQUIRED)[0] == run("node", *REQUIRED, f"--{kind}")[0] == 0
     monkeypatch.setenv(f"PEERUPGRADE_{kind.upper()}", "true")
     assert run("node", *REQUIRED)[0] == 0
-    assert [one.settings.on_stop for one in started] == ["stay", "leave", "leave"]
+    assert [one.settings.on_stop for one in started] == ["stay", None, None]
     assert "never returns" in run("node", *REQUIRED, "--on-stop", "stay")[2]
 
 
 def test_a_node_warns_of_a_version_that_looks_like_a_hash(caplog):
     Node(Settings(name="n1", installed="4711a08"))
     assert "'4711a08' looks like a commit hash" in caplog.text
+
+
+def test_a_token_without_tls_causes_a_warning(tmp_path, caplog):
+    file = tmp_path / "a.toml"
+    file.write_text('name = "a"\nlisten = "192.0.2.1:8008"\ntoken = "0123456789abcdef"\n')
+    read_configuration({}, str(file)).settings_with("1.0")
+    assert "there is no certificate" in caplog.text

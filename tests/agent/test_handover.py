@@ -14,10 +14,9 @@ from peerupgrade.agent.program import handover
 from peerupgrade.agent.program import signals
 from peerupgrade.errors import ConfigError
 
-loop, name, moment, release = sys.argv[1:]
+loop, name, moment = sys.argv[1:]
 if "_PEERUPGRADE_HANDOVER" in os.environ:
-    if release == "this":
-        handover.received_handover()
+    handover.received_handover()
     print(*sorted(one.name for one in signal.sigpending()))
     sys.exit()
 
@@ -42,7 +41,7 @@ async def replace():
     send("queued")
     await asyncio.sleep(0)  # asyncio reads the signal, and will call its handler next
     send("before")
-    held = await signals.hold_signals(stops=True)
+    held = await signals.hold_signals()
     send("after")
     handover.exec_next_agent(handover.Handover(signals_fd=held), {})
 
@@ -73,24 +72,20 @@ def waiting(*arguments, agent=AGENT):
     [("SIGTERM", "before"), ("SIGINT", "after"), ("SIGTERM", "during"), ("SIGHUP", "during")],
 )
 def test_the_next_agent_gets_the_signal(loop, name, moment):
-    assert waiting(loop, name, moment, "this") == [name]
+    assert waiting(loop, name, moment) == [name]
 
 
 def test_no_signal_is_made_up():
-    assert waiting("uvloop", "SIGTERM", "never", "this") == []
-
-
-def test_an_earlier_release_gets_what_came_before_exec():
-    assert waiting("uvloop", "SIGTERM", "after", "earlier") == ["SIGTERM"]
+    assert waiting("uvloop", "SIGTERM", "never") == []
 
 
 def test_a_signal_whose_handler_was_next_is_passed_on():
-    assert waiting("asyncio", "SIGTERM", "queued", "this") == ["SIGTERM"]
+    assert waiting("asyncio", "SIGTERM", "queued") == ["SIGTERM"]
 
 
 @pytest.mark.parametrize(("name", "moment"), [("SIGTERM", "during"), ("SIGHUP", "pause")])
 def test_an_agent_that_starts_again_gets_the_signal(name, moment):
-    assert waiting("again", name, moment, "this") == [name]
+    assert waiting("again", name, moment) == [name]
 
 
 # Prints the four descriptors that it hands over. Then it prints those that a child gets after the
@@ -104,7 +99,7 @@ from peerupgrade.errors import ConfigError, ProgramError
 async def replace():
     sockets = {"127.0.0.1:80": socket.socket().detach()}
     program = handover.RunningProgram(0, ("1.0", ""), os.pipe()[0], 0.0, sockets=sockets)
-    held = await signals.hold_signals(stops=True)
+    held = await signals.hold_signals()
     store = os.pipe()[0]
     for fd in (*sockets.values(), program.output_fd, store, held):
         print(os.readlink(f"/proc/self/fd/{fd}"), flush=True)

@@ -221,7 +221,7 @@ async def test_a_program_that_a_killed_agent_left_running_is_taken_over(tmp_path
     changed = AgentSettings(run=RUN.replace("60", "61")) if change == "command" else settings
     program, after = Supervisor(changed, tmp_path / "acting", _reads), Away()
     after.state = NodeState.STARTING
-    await program.take_over(leased=change == "lease")
+    await program.adopt(leased=change == "lease")
     program.start(after, "")
     await asyncio.sleep(0)
     if change == "lease":  # nobody knows when it has ended

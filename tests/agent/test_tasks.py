@@ -141,7 +141,7 @@ async def test_a_soft_reboot_counts_although_the_kernel_goes_on(step_of, systemd
     assert await is_done(CONTEXT)
 
 
-async def test_the_note_of_an_earlier_release_is_understood(step_of, systemd, tmp_path):
+async def test_a_stored_note_with_only_the_boot_id_is_understood(step_of, systemd, tmp_path):
     _, is_done = step_of("reboot")
     systemd[reboots._USERSPACE] = "5"
     (tmp_path / "task").write_text("first\n")

@@ -76,7 +76,7 @@ AT_2 = replace(  # after the upgrade
     upgrade=None,
     settled_revision=RECORD.raised_revision,
 )
-_PROBED = {"reports_probes": True, "asks_version": True}
+_PROBED = {"release": "0.6.0", "reports_probes": True, "asks_version": True}
 MEMBERS = {
     "n1": Member(
         *("n1", 3, "proof-of-n1", V2, V1, MembershipState.SERVING, 12, V1, 7),

@@ -37,7 +37,7 @@ async def test_a_token_need_not_be_ascii():
     async with serving(FakeNode(), [Token(token.encode(), Scope.ADMIN)]) as url:
         assert await peerupgrade.Client(url, token).hold(by="ann", reason="it works")
         with pytest.raises(peerupgrade.ConfigError, match="the token is wrong"):
-            await peerupgrade.Client(url, "wr\udcf6ng").hold(by="ann", reason="not valid text")
+            await peerupgrade.Client(url, "wröng").hold(by="ann", reason="not ASCII")
         with pytest.raises(peerupgrade.ConfigError, match="cannot be sent"):
             await peerupgrade.Client(url, "a\nb").hold(by="ann", reason="two lines")
 

@@ -205,8 +205,7 @@ async def test_a_downgrade_is_planned_by_the_rules_that_it_is_done_by():
         {
             "rule": "newer_records",
             "evidence": "80 records of 'notes' are in the format of 1.0, which 0.9 cannot read",
-            "remedy": "upgrade to a version that fixes 2.0 instead; or add --convert-back, which"
-            " loses what the older format cannot hold",
+            "remedy": "upgrade to a version that fixes 2.0 instead; or add --convert-back",
         }
     ]
 

@@ -15,16 +15,6 @@ from tests.core.builders import V, member
 from tests.support.assessment import make_headline
 
 
-def test_the_texts_of_an_older_node_are_shown_as_they_came():
-    failed = [
-        Blocker(subject=name, evidence=f"prepare failed on {name}", remedy=f"upgrade retry {name}")
-        for name in ("a", "b")
-    ]
-    (found,) = concerns_of(failed)
-    assert found.evidence == "prepare failed on a; the same holds for b"
-    assert found.remedy == "upgrade retry a; the same advice applies to b"
-
-
 def for_three(describe):
     return [Blocker.of(describe(name), urgent=False) for name in ("n1", "n10", "n2")]
 
@@ -85,15 +75,6 @@ def test_nodes_that_have_died_together_form_one_group_although_their_seconds_dif
     assert (
         concern.evidence == "b, c and d are unreachable; they last reached the store 9 to 12 s ago"
     )
-
-
-@pytest.mark.parametrize(
-    ("count", "remedy"), [(30, "upgrade retry {}"), (2, "leave it out: upgrade skip {}")]
-)
-def test_a_command_names_only_the_first_node_if_all_would_not_read_well(count, remedy):
-    names = [f"n{number + 1}" for number in range(count)]
-    (concern,) = concerns_of(Blocker(subject=name, remedy=remedy.format(name)) for name in names)
-    assert concern.remedy.startswith(f"{remedy.format('n1')}; the same advice applies to n2")
 
 
 @pytest.mark.parametrize(("done", "text"), [(1, "1 of 5 nodes is"), (2, "2 of 5 nodes are")])

@@ -125,14 +125,6 @@ def test_a_process_that_got_the_id_of_a_dead_node_is_not_taken_for_it():
     assert [one.url for one in find()] == ["http://127.0.0.1:2"]
 
 
-def test_files_of_older_releases_are_read():
-    path = publish("blue", "n1", "http://127.0.0.1:1", "")
-    fields = json.loads(path.read_text())
-    del fields["started"]
-    path.write_text(json.dumps(fields))
-    assert len(find()) == 1
-
-
 def test_the_file_of_a_successor_is_not_withdrawn():
     path = of_process(os.getppid())
     withdraw(path)

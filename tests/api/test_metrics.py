@@ -43,7 +43,7 @@ def test_versions_and_members_are_counted():
     found = scraped()
     assert found["cluster_info", ("acting", "1.0"), ("data", "1.0")] == 1
     for state, count in (("serving", 2), ("away", 0)):
-        assert found["members", ("membership", state), ("standing", state)] == count
+        assert found["members", ("membership", state)] == count
     assert found["members_installed", ("installed", "2.0")] == 1
     assert found["store_answers",] == found["settled",] == 1
 

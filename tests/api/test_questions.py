@@ -285,7 +285,7 @@ async def test_the_history_is_cut_to_the_count():
     assert (answer["entries"][0]["before"], answer["entries"][0]["after"]) == ("0.9", "1.0")
 
 
-async def test_an_entry_of_an_older_release_may_lack_fields():
+async def test_a_stored_entry_may_lack_fields():
     node = FakeNode()
     node.entries = [{"id": "1-0"}]
     async with asking(node) as client:

@@ -2,13 +2,15 @@
 
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from peerupgrade.api.responses import cluster_record
-from peerupgrade.api.structs.status import Doctor, Finding, Hold, UpgradeInProgress
+from peerupgrade.api.structs.status import Blocker, Doctor, Finding, Hold, UpgradeInProgress
 from peerupgrade.core.model import holds
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.model.ways import Way
 
 HOLD = holds.Hold("ann", "closing", 1000)
 
@@ -38,3 +40,10 @@ def test_a_record_has_its_freezes_and_its_repartition():
     shown = cluster_record(ClusterRecord("g", freezes=(freeze,), repartition=change))
     assert shown.freezes[0].ends_at == "1970-01-03T00:00:00.000Z"
     assert (shown.repartition.to, shown.repartition.moving) == (4, False)
+
+
+def test_a_remedy_has_all_its_fields_in_json_even_when_they_are_empty():
+    blocker = Blocker(ways=(Way("wait", then=(Way("look"),)),))
+    [way] = msgspec.to_builtins(blocker)["ways"]
+    fields = {"act", "nodes", "arguments", "words", "condition", "purpose", "then"}
+    assert way.keys() == way["then"][0].keys() == fields

@@ -9,7 +9,6 @@ from aiohttp.test_utils import TestClient, TestServer
 from fake_node import FakeNode, tokens
 from http_calls import BEARER, COMMANDS, PUBLIC, QUESTIONS, asking, call
 
-from peerupgrade.adapters.compat.guide import SECTIONS
 from peerupgrade.api.listener import check_listen
 from peerupgrade.api.server import HttpServer, make_app
 from peerupgrade.errors import ConfigError, RefusedError, UnavailableError
@@ -69,7 +68,6 @@ async def test_all_routes_are_in_the_table_above():
         "/v1/output",
         "/v1/upgrade/picture",
         "/",
-        *(f"/guide/{old}" for old in SECTIONS),
     }
     assert paths == {*PUBLIC, *(path.partition("?")[0] for path in QUESTIONS), *COMMANDS}
 

@@ -26,14 +26,14 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
-from peerupgrade.lab.invariants import (
+from tests.chaos.jobs import check_jobs
+from tests.chaos.journal import CLOCK_ERROR_S
+from tests.sim.invariants import (
     OperatingNode,
     acting_not_above_installed,
     mutually_understood,
     operates_within_supported,
 )
-from tests.chaos.jobs import check_jobs
-from tests.chaos.journal import CLOCK_ERROR_S
 
 HEARS_WITHIN_S = 3.0
 # How a process may end: as told, killed, refused by the cluster, or without a store. An agent that

@@ -286,8 +286,7 @@ class AgentPlace(Place):
     def repair(self):
         """Bring back what an installation has spoiled, if no agent does it.
 
-        An older agent cannot; one of the newest release does it if its master asks for that, which
-        an older master does not.
+        An agent of the last release gets less time for that than one of the newest.
         """
         if self.software.read_text():
             self._spoiled_at_s = None

@@ -10,19 +10,19 @@ from contextlib import asynccontextmanager
 
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.replies import Failed
-from peerupgrade.lab.sim import crashpoints
-from peerupgrade.lab.sim.crashpoints import lock_action_name, store_action_name
 from peerupgrade.runtime import node as runtime_node
-from peerupgrade.runtime.collections.formats import Formats
+from peerupgrade.runtime.collections import round_trips
 from peerupgrade.runtime.life import lifetime
 from peerupgrade.runtime.program import application
+from tests.sim import crashpoints
+from tests.sim.crashpoints import lock_action_name, store_action_name
 from tests.support.values import replace
 
 # A chaos run never lowers the acting version. An older release of peerupgrade takes part, so the
 # protocol level stays, and with it what rollouts and partitions can do.
 _NOT_HERE = {
     *("downgrade", "downgraded", "formats", "level", "preparing", "stage", "probation"),
-    *("repartition", "repartitioned", "writes", "moving", "moverecords"),
+    *("repartition", "repartitioned", "writes", "moving", "movedocuments"),
 }
 CRASH_POINTS = tuple(
     name for name in crashpoints.CRASH_POINTS if _NOT_HERE.isdisjoint(name.split())
@@ -180,10 +180,10 @@ def install(points):
             return await points.around("turn", super().run(*args))
 
     class Guards(lifetime.Guards):
-        async def drained(self, *args):
-            await points.around("drain", super().drained(*args))
+        async def wait_finished(self, *args):
+            await points.around("drain", super().wait_finished(*args))
 
-    convert_all = Formats.convert_all
+    convert_all = round_trips.convert_all
 
     def armed_convert_all(formats, *args):
         points.passed("before codec")
@@ -191,7 +191,7 @@ def install(points):
         points.passed("after codec")
         return done
 
-    Formats.convert_all = armed_convert_all
+    round_trips.convert_all = armed_convert_all
     runtime_node.Node.__init__.__kwdefaults__["connect"] = armed
     lifetime.Guards = Guards
     application.SwitchCallbacks, application.Hooks, application.TurnCallbacks = (

@@ -3,23 +3,20 @@
 import asyncio
 import html
 import io
-import json
 import re
 from contextlib import aclosing
 from functools import cache
 
 from rich.console import Console
 
-from peerupgrade.api.client import Client
-from peerupgrade.api.structs.status import Doctor
 from peerupgrade.cli.inspect.top import TopScreen, _ask
 from peerupgrade.cli.options.target import Target, connect
 from peerupgrade.core.liveness.conditions import condition_of
 from peerupgrade.core.model.member import ProbeAnswer
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.snapshot import is_formed
-from peerupgrade.lab.sim.advice.operator import Operator
-from peerupgrade.lab.sim.seed_run import STORIES, recreate_story
+from tests.sim.advice.operator import Operator
+from tests.sim.seed_run import STORIES, recreate_story
 from tests.support.values import replace
 from tests.support.waiting import until
 
@@ -78,25 +75,6 @@ def with_other_probes(report, rng):
 
     members = {name: varied(member) for name, member in report.snapshot.members.items()}
     return replace(report, snapshot=replace(report.snapshot, members=members))
-
-
-def as_older_node(monkeypatch, fields):
-    """Let the commands get the responses without these fields, as a released node sends them."""
-    decode = Client._decode
-
-    def trimmed(value):
-        if isinstance(value, list):
-            return list(map(trimmed, value))
-        if not isinstance(value, dict):
-            return value
-        return {name: trimmed(inner) for name, inner in value.items() if name not in fields}
-
-    def decode_older(client, kind):
-        sent = {"findings": []} if kind is Doctor else trimmed(json.loads(client.received))
-        client.received = json.dumps(sent).encode()
-        return decode(client, kind)
-
-    monkeypatch.setattr(Client, "_decode", decode_older)
 
 
 def render(node, run, report):

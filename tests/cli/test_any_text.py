@@ -23,11 +23,10 @@ def test_init_writes_nothing_for_bytes_that_are_no_text(tmp_path):
     assert not (tmp_path / "peerupgrade.toml").exists()
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "latin-1", "utf-16"])
-def test_a_keyring_may_have_comments_in_any_language(tmp_path, encoding):
+def test_a_keyring_may_have_comments_in_any_language(tmp_path):
     key, path = Key(bytes(32)), tmp_path / "keys"
     path.touch(0o600)
-    path.write_text(f"# März\n{key.to_text()} # nächster\n", encoding)
+    path.write_text(f"# im\xa0März\n{key.to_text()} # nächster\n", "utf-8")
     assert KeyringFile(path).load().sealing.name == key.name
 
 

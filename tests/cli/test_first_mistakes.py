@@ -46,7 +46,7 @@ def test_node_names_all_missing_settings_at_once(run):
 
 
 def test_a_command_without_a_store_does_not_suggest_one(run):
-    assert "--store" not in run("sim", "--redis", "redis://localhost")[2]
+    assert "--store" not in run("gates", "--redis", "redis://localhost")[2]
 
 
 def test_a_bare_node_ends_with_a_line_to_copy(run):

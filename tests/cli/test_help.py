@@ -5,11 +5,10 @@ import os
 import re
 import subprocess
 import sys
-from dataclasses import replace
 
 import pytest
 
-from peerupgrade.cli import _app, commands
+from peerupgrade.cli import _app
 from peerupgrade.cli.commands import GROUPS, NOUNS
 from peerupgrade.errors import ExitCode
 
@@ -118,16 +117,6 @@ def test_a_guess_from_another_tool_gets_a_pointer(run, typed, pointer):
     code, _, err = run(*typed.split())
     assert code == ExitCode.USAGE
     assert pointer in err
-
-
-def test_a_deprecated_command_works_and_warns(run, monkeypatch):
-    old = replace(COMMANDS["keygen"], deprecated="use keyring add --new")
-    (title,) = [title for title, group in commands.GROUPS.items() if COMMANDS["keygen"] in group]
-    monkeypatch.setitem(commands.GROUPS, title, (old,))
-    code, out, err = run("keygen")
-    assert (code, len(out)) == (ExitCode.OK, 45)
-    assert err == "peerupgrade: keygen is deprecated: use keyring add --new\n"
-    assert "Deprecated: use keyring add --new." in " ".join(run("keygen", "--help")[1].split())
 
 
 def test_the_examples_of_a_node_use_the_default_for_a_stop(helps):

@@ -459,10 +459,6 @@ def test_watch_prints_one_line_for_each_event_until_interrupted():
         assert " n1: The cluster acts at 1.0. " in watching.line()
         tell(node, loop, event("acting", "2.0", "The cluster now acts at 2.0.\x1b[2J"))
         assert watching.line().endswith("Z n1: The cluster now acts at 2.0.\\x1b[2J")
-        # An older node sends no sentences.
-        tell(node, loop, event("raised", "to 2.0\x1b[2J"), event("settled"))
-        assert watching.line() == "2026-05-28T20:26:40.123Z n1 raised: to 2.0\\x1b[2J (revision 12)"
-        assert watching.line() == "2026-05-28T20:26:40.123Z n1 settled (revision 12)"
         assert watching.interrupt() == 130
         assert watching.process.stderr.read() == ""
 
@@ -493,7 +489,7 @@ def test_watch_waits_for_its_node_while_others_run_on_the_machine(run, monkeypat
         received = b"{}"
 
         async def events(self):
-            yield Event(event="raised", node="n1")
+            yield Event(node="n1", sentence="The version was raised.")
             raise UnavailableError("n1 has ended")
 
     def connect(_target, **_options):

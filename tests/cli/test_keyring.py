@@ -112,10 +112,15 @@ def test_an_invalid_key_creates_no_file(run, path, stdin):
     assert not path.exists()
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_key_that_windows_has_saved_is_read(run, encoding):
-    code, out, _ = run("add", stdin=f"{KEY.to_text()}\r\n", encoding=encoding)
+def test_a_key_that_windows_has_saved_is_read(run):
+    code, out, _ = run("add", stdin=f"{KEY.to_text()}\r\n", encoding="utf-8-sig")
     assert (code, out) == (0, f"{KEY.name}\n")
+
+
+def test_an_invisible_character_in_a_key_is_named(run):
+    code, _, err = run("add", stdin=f"{KEY.to_text()}\u200b")
+    assert code == ExitCode.USAGE
+    assert "the key has the invisible character U+200B" in err
 
 
 def test_quotes_around_the_variable_are_ignored(both, path, monkeypatch, capsys):
@@ -127,7 +132,7 @@ def test_quotes_around_the_variable_are_ignored(both, path, monkeypatch, capsys)
 def test_bytes_that_are_no_text_are_no_key(path, monkeypatch, capsys):
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"\xff" * 50), "utf-8"))
     assert main(["keyring", "add", "--keyring", str(path)]) == ExitCode.USAGE
-    assert "the standard input is not text" in capsys.readouterr().err
+    assert "the standard input: line 1 is not UTF-8" in capsys.readouterr().err
 
 
 def test_at_a_terminal_the_key_is_asked_for_unseen(run, path, monkeypatch, capsys):

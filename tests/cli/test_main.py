@@ -319,7 +319,6 @@ def test_output_is_whole_after_ctrl_z_and_fg():
         ("redis://127.0.0.1:1/0", "redis://127.0.0.1:1/2", True),
         ("redis://127.0.0.1:1/0", "redis://127.0.0.1:no-port", False),
         ("", "redis://127.0.0.1:1", True),  # the node has started its own store
-        (None, "redis://127.0.0.1:1", False),  # an older node does not name its store
     ],
 )
 def test_only_a_store_that_is_known_to_differ_causes_a_warning(

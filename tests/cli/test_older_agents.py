@@ -1,7 +1,8 @@
-"""Commands against an older agent, whose responses lack fields.
+"""Commands against an agent of the previous release, whose responses lack the newest fields.
 
 Each command runs against a real server once. Then it runs on the recorded responses, each time
-without a few of their fields. If one is missed, it is found by leaving out one at a time.
+without a few of their fields. If one is missed, it is found by leaving out one at a time. Any
+field counts as new, except the few by which the client recognizes a node that it supports.
 """
 
 import json
@@ -12,7 +13,7 @@ import msgspec
 import pytest
 from fake_node import HOLD, MEMBERS, NOW_MS, RECORD, V2, FakeNode, event, serving
 
-from peerupgrade.api.client import Client
+from peerupgrade.api.client import _ALWAYS_SENT, Client
 from peerupgrade.api.declare import Post
 from peerupgrade.api.structs.base import NoParameters
 from peerupgrade.api.structs.requests import SetHold
@@ -171,6 +172,7 @@ class OlderAgent:
     def __init__(self, monkeypatch):
         self.responses = {}
         self.lacks = ()  # path of the endpoint and of the field, for each
+        self.is_supported = True
         self.asked = 0
         ask = Client._exchange
 
@@ -188,6 +190,8 @@ class OlderAgent:
             for lacking, field in self.lacks:
                 if path == lacking:
                     response = without(response, field) if field else {}
+            if self.is_supported and (mark := _ALWAYS_SENT.get(path)):
+                response = {mark: self.responses[path][mark], **response}
             if self.asked > 10 and "rollout" in response:
                 response = response | {"rollout": None}  # it ends while a command waits for that
             yield 200, in_parts(json.dumps(response).encode())
@@ -236,6 +240,25 @@ def test_an_answer_may_lack_any_field(run, node, monkeypatch, prepare, words):
     assert groups
     suspects = [one for group in groups if fails(*group) for one in group]
     assert {one: fails(one) for one in suspects} == {}
+
+
+@pytest.mark.parametrize(
+    ("words", "path", "field"),
+    [
+        ("status", "/v1/cluster", "holds"),
+        ("doctor", "/v1/doctor", "covers_members"),
+        ("upgrade status --timeout 1s", "/v1/upgrade", "unchecked"),
+        ("upgrade start 2.0", "/v1/upgrade", "unchecked"),
+        ("upgrade plan 2.0 --lowest-supported 1.0", "/v1/upgrade/plan", "unchecked"),
+        ("downgrade plan 0.8", "/v1/downgrade/plan", "open_jobs"),
+    ],
+)
+def test_the_answer_of_an_unsupported_node_is_refused(run, node, monkeypatch, words, path, field):
+    agent = OlderAgent(monkeypatch)
+    agent.is_supported, agent.lacks = False, [(path, (field,))]
+    code, out, err = run(*words.split())
+    assert (code, out, node.asked) == (ExitCode.USAGE, "", [])
+    assert "upgrade that node to 0.6.0 first" in err
 
 
 def test_an_event_may_lack_any_field(run, node, monkeypatch):

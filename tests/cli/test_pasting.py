@@ -1,5 +1,6 @@
 """A shell and our own parser read the same key from a printed command as the cluster has."""
 
+import shlex
 import subprocess
 from types import SimpleNamespace
 
@@ -18,8 +19,8 @@ KEYS = [
 ]
 
 
-def remedy(key):
-    view = SimpleNamespace(parked={key: SimpleNamespace(at_ms=0, format=1, error="")})
+def remedy(key, lost=()):
+    view = SimpleNamespace(parked={key: SimpleNamespace(at_ms=0, format=1, error="", lost=lost)})
     return parked(SimpleNamespace(collection="notes", view=view))[0].remedy
 
 
@@ -39,6 +40,14 @@ def test_the_command_for_a_parked_record_names_its_key(key, capsys):
     given = cli._app().parse_args(words.split("\0")[:-1])[1].arguments
     assert (given["collection"], given["key"]) == ("notes", key)
     assert (given["target"].server, given["target"].cluster) == ("http://127.0.0.1:1", "blue")
+
+
+@pytest.mark.parametrize("field", ["fax", "items[].note", "-x", "first name"])
+def test_the_command_that_accepts_a_loss_names_its_field(field):
+    command = pasteable(plain(remedy("k", (field,)))).split("peerupgrade ")[2].partition(";")[0]
+    given = cli._app().parse_args(shlex.split(command))[1].arguments
+    assert (given["collection"], [*given["lossy"]]) == ("notes", [field])
+    assert given["target"].cluster == "blue"
 
 
 @pytest.mark.parametrize("key", ["", "a\0b"])

@@ -8,14 +8,14 @@ from contextlib import ExitStack
 import pytest
 from fake_node import MEMBERS, NOW_MS, RECORD, FakeNode, serving
 
-from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find, publish, withdraw
 from peerupgrade.cli.change import queueing, until_active, upgrade
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.rollout.commands import AbortRollout, StartRollout
-from peerupgrade.errors import ExitCode, NotFoundError, RefusedError, UnavailableError
+from peerupgrade.errors import ExitCode, RefusedError, UnavailableError
 from tests.support.values import replace
 
 OTHER = Rollout("4.12", V("2.0"), "ci-1", "", NOW_MS - 60_000)
@@ -84,31 +84,17 @@ def test_a_queued_start_does_not_bring_back_what_was_just_removed(
     assert (code, started(node), "was rejected" in err) == (ExitCode.REFUSED, [], True)
 
 
-def test_a_refused_start_names_the_owner_even_if_the_node_does_not(node, run, monkeypatch):
+def test_a_refused_start_suggests_the_queue(node, run, monkeypatch):
     async def refuse(_command):
         raise RefusedError("the rollout to 2.0 is in progress", rule="rollout_under_way", hint="x")
 
     has(node, OTHER)
     monkeypatch.setattr(node, "run_command", refuse)
     code, _, err = run("upgrade", "start", "2.1")
-    assert (code, "started by ci-1" in err, "--queue" in err) == (ExitCode.REFUSED, True, True)
+    assert (code, "--queue" in err) == (ExitCode.REFUSED, True)
 
 
 # --- an abort that names its version --------------------------------------------------------------
-
-
-@pytest.fixture
-def older_node(node, monkeypatch):
-    """A node of a release whose abort takes no version."""
-    call = Client.call
-
-    async def as_older_node(client, endpoint, request):
-        if endpoint.path == "/v1/upgrade/abort" and request.version:
-            raise NotFoundError("Object contains unknown field `version`", hint="upgrade it")
-        return await call(client, endpoint, request)
-
-    monkeypatch.setattr(Client, "call", as_older_node)
-    return node
 
 
 def test_the_node_decides_about_a_named_abort(node, run):
@@ -116,39 +102,27 @@ def test_the_node_decides_about_a_named_abort(node, run):
     assert node.asked == [AbortRollout("ci-1", version=V("2.0"), owner="ci-1")]
 
 
+@pytest.mark.parametrize(
+    ("words", "rule", "code"),
+    [
+        (("2.0",), Rule.NOTHING_TO_ABORT, ExitCode.OK),
+        (("2.0", "--rollback"), Rule.NOTHING_TO_ROLL_BACK, ExitCode.OK),
+        (("2.0",), Rule.UNVERIFIED, ExitCode.REFUSED),
+        (("--rollback",), Rule.NOTHING_TO_ROLL_BACK, ExitCode.REFUSED),
+    ],
+)
+def test_only_a_named_abort_succeeds_with_nothing_to_do(node, run, words, rule, code):
+    async def refuse(_command):
+        raise RefusedError("it has ended", rule=rule)
+
+    node.run_command = refuse
+    found, _, err = run("upgrade", "abort", *words)
+    assert (found, "nothing was changed: it has ended" in err) == (code, code == ExitCode.OK)
+
+
 @pytest.mark.parametrize("words", [("",), ("--mine",)])
 def test_an_abort_whose_version_is_missing_aborts_nothing(node, run, words):
     assert (run("upgrade", "abort", *words)[0], node.asked) == (ExitCode.USAGE, [])
-
-
-@pytest.mark.parametrize(
-    ("rollout", "last", "words", "acts"),
-    [
-        (OTHER, None, ("2.0.0",), True),
-        (OTHER, None, ("2.0", "--mine", "--by", "ci-1"), True),
-        (None, replace(DONE, aborted=True), ("2.0",), True),
-        (OTHER, None, ("2.0", "--mine", "--by", "ci-2"), False),
-        (OTHER, None, ("2.1",), False),
-        (replace(OTHER, task="restart"), None, ("2.0",), False),
-        (replace(PAUSED, rollback=True), None, ("2.0",), False),
-        (None, DONE, ("2.1",), False),
-        (None, replace(DONE, rollback=True), ("2.0",), False),
-    ],
-)
-def test_the_command_decides_for_an_older_node(older_node, run, rollout, last, words, acts):
-    has(older_node, rollout, last)
-    code, _, err = run("upgrade", "abort", *words, "--rollback")
-    assert (code, bool(older_node.asked)) == (ExitCode.OK, acts)
-    assert ("nothing was changed" in err) == (not acts)
-
-
-@pytest.mark.parametrize("rollout", [OTHER, None])
-def test_the_command_does_not_decide_on_an_outdated_answer(older_node, run, rollout):
-    has(older_node, rollout)
-    older_node.the_report = replace(older_node.the_report, live=False)
-    code, _, err = run("upgrade", "abort", "2.0", "--rollback")
-    assert (code, older_node.asked) == (ExitCode.UNAVAILABLE, [])
-    assert "the current rollout is not known" in err
 
 
 # --- the cluster of a wait ------------------------------------------------------------------------

@@ -30,13 +30,12 @@ def test_a_command_prints_what_its_schema_says(run, node, words):
     printed, schema = json.loads(out), json.loads(run("schema", *words.split())[1])
     jsonschema_rs.validate(schema, printed)
     top = schema["$defs"][schema["$ref"].rpartition("/")[2]]
-    assert printed.keys() >= top["properties"].keys()  # and old names
+    assert printed.keys() == top["properties"].keys()
 
 
 @pytest.mark.parametrize(
     ("words", "arguments"),
     [
-        ("sim", ("--seeds", "2", "--processes", "1", "--json")),
         ("gates", (str(Path(__file__).parents[1] / "examples"), "-o", "json")),
         ("keyring list", ("--keyring", "gossip.keys", "-o", "json")),
         ("keyring remove", ("--keyring", "gossip.keys", "-o", "json")),

@@ -3,7 +3,6 @@
 import pytest
 from fake_node import AT_2, MEMBERS, serving
 
-from peerupgrade.api import responses
 from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.model.collections import CollectionView
@@ -14,7 +13,7 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.rollout.commands import PauseRollout
-from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.errors import ExitCode
 from tests.core.builders import are_down
 from tests.support.values import replace
@@ -43,20 +42,21 @@ def test_it_shows_its_plan_and_starts(run, node):
     assert "the rollback to 1.0 started" in err
 
 
-@pytest.fixture(params=["this release", "an older release"])
-def any_release(request, monkeypatch):
-    """An older node does not say where a rollback leads, so the command works that out."""
-    if request.param == "an older release":
-        monkeypatch.setattr(responses, "rollback_target", lambda _snapshot: None)
-
-
-def test_without_a_version_it_offers_the_previous_one(run, node, any_release):
+def test_without_a_version_it_offers_the_previous_one(run, node):
     node.knows(record=replace(AT_NEWEST_LEVEL, upgrade=None, completion=None))
     assert "name one: peerupgrade rollback VERSION" in run("rollback", "--yes")[2]
     last = CompletedUpgrade("1.0", "2.0", 1, 2)
     node.knows(record=replace(AT_NEWEST_LEVEL, upgrade=None, completion=last))
     assert run("rollback", "--yes", "--soak", "2s", "--reason", "slow", "--by", "ann")[0] == 0
     assert node.asked == [BACK]
+
+
+def test_without_the_store_it_does_not_deny_a_previous_version(run, node):
+    node.store_is_away()
+    node.the_report = replace(node.the_report, snapshot=None)
+    code, _, err = run("rollback", "--yes")
+    assert (code, node.asked) == (ExitCode.UNAVAILABLE, [])
+    assert "the version to go back to is not known" in err
 
 
 def test_nothing_happens_without_a_confirmation(run, node):
@@ -119,13 +119,6 @@ def test_during_a_rollout_it_offers_the_last_good_release(run, node):
     assert code == ExitCode.OK, err
     assert [(str(one.version), one.now) for one in node.asked] == [("2.0", True)]
     assert "the rollout to 3.0 is aborted" in out
-
-
-def test_every_node_is_asked_for_the_version_before_the_rollout(run, node, any_release):
-    in_rollout(node)
-    code, _, err = run("rollback", "--yes")
-    assert code == ExitCode.OK, err
-    assert [str(one.version) for one in node.asked] == ["2.0"]
 
 
 def test_another_version_is_refused_with_the_way_that_works(run, node):

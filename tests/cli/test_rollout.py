@@ -26,6 +26,7 @@ from peerupgrade.core.model.rollout import (
 from peerupgrade.core.model.rollout_options import DEFAULT_STRATEGY, OnUnhealthy, Strategy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
+from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.reasons.member_reasons import unreachable
 from peerupgrade.core.rollout.commands import (
     AbortRollout,
@@ -349,7 +350,7 @@ def test_wait_exits_with_the_outcome(node, run, end, code):
 @pytest.mark.parametrize("step", [TurnStep.RESTART, TurnStep.RETURN])
 def test_an_error_is_told_once_on_a_screen_and_by_a_step_of_the_guide(node, run, words, step):
     note = "the program 'web 2.0' exited with status 1 and printed \"no such table\""
-    paused = replace(ROLLOUT, pause=Hold("n2", f"n2: {step} failed: {note}", NOW_MS))
+    paused = replace(ROLLOUT, pause=Hold("n2", f"n2: {shown_step(step)} failed: {note}", NOW_MS))
     knows(node, paused, replace(FAILED, step=step, note=note))
     out = " ".join(run(*words.split())[1].split())
     assert out.count("no such table") == 1
@@ -598,8 +599,6 @@ def test_wait_does_not_succeed_while_a_migration_is_in_doubt(node, hook, is_paus
     response = upgrade_response(node.the_report, None)
     verdict = judge(Goal("4.12"), response)
     assert (verdict and not verdict.failure) is succeeds
-    if verdict is not None:  # an older node lacks the field
-        assert judge(Goal("4.12"), replace(response, migration_in_doubt=None)) == verdict
 
 
 def test_repeating_a_command_does_not_hide_a_failed_migration(node, run, tmp_path, monkeypatch):

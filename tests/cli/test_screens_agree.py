@@ -10,13 +10,12 @@ from random import Random
 import pytest
 
 from peerupgrade.core.liveness.conditions import MemberCondition
-from tests.cli.screens import as_older_node, conditions, render, states, with_other_probes
+from tests.cli.screens import conditions, render, states, with_other_probes
 from tests.support.parsing import parse_repetitions_once
 
 _VERDICTS = "All is well|In progress|Waiting|Degraded|Stopped|Stopping|Action needed|Warning|The "
 _WITH_VERDICT = ("status", "upgrade status", "top", "page", "plain page")
 _TROUBLED = (MemberCondition.DOWN, MemberCondition.SUSPECTED, MemberCondition.UNHEALTHY)
-_SINCE_0_5_0 = ("release_evidence", "lacks_restart", "answers", "unchecked")
 
 
 def verdict(text):
@@ -107,8 +106,14 @@ def evidence_faults(report, screens):
             yield f"{screen} says that a release is not checked, although it is"
 
 
-CHECKS = (verdict_faults, member_faults, start_faults, wait_faults)
-OF_NEWER_NODES = (rollback_faults, evidence_faults)
+CHECKS = (
+    verdict_faults,
+    member_faults,
+    start_faults,
+    wait_faults,
+    rollback_faults,
+    evidence_faults,
+)
 
 
 def faults_in(reports, node, run, checks):
@@ -151,9 +156,4 @@ def wide_and_quick(monkeypatch, quiet_surroundings):
 )
 def test_the_screens_agree(node, run, first):
     reports = sample(range(first, first + 4), 100)
-    assert faults_in(reports, node, run, (*CHECKS, *OF_NEWER_NODES)) == {}
-
-
-def test_the_screens_agree_on_the_answers_of_an_older_node(node, run, monkeypatch):
-    as_older_node(monkeypatch, _SINCE_0_5_0)
-    assert faults_in(sample(range(1, 5), 30), node, run, CHECKS) == {}
+    assert faults_in(reports, node, run, CHECKS) == {}

@@ -70,7 +70,7 @@ def test_it_refuses_a_node_of_an_external_store(run, clusters):
     assert "'n2' has used the external store" in refused(run, clusters, "--yes")
 
 
-def test_it_refuses_an_older_release_that_shows_no_embedded_store(run, clusters):
+def test_it_refuses_a_saved_state_that_shows_no_embedded_store(run, clusters):
     save(clusters / "old" / "n1", "")
     assert "not in its directory" in refused(run, clusters, "--cluster", "old", "--yes")
 

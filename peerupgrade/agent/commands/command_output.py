@@ -15,11 +15,13 @@ import logging
 import os
 import sys
 from contextlib import suppress
+from string import whitespace
 
 from peerupgrade.adapters.pipe_drain import PipeDrain
 from peerupgrade.base.reading import bounded
-from peerupgrade.base.reading.texts import decode
+from peerupgrade.base.reading.texts import as_text, decode
 from peerupgrade.base.wording.secrecy import masked
+from peerupgrade.errors import ConfigError, ProgramError
 
 log = logging.getLogger("peerupgrade")
 
@@ -93,10 +95,19 @@ class CommandOutput:
             )
         return data
 
+    def check_encoding(self, where: str) -> None:
+        """Raise `ProgramError` unless the command, which `where` names, has printed UTF-8."""
+        self._read()
+        try:
+            decode(bytes(self._kept), f"the output of {where}")
+        except ConfigError as error:
+            hint = "make it print UTF-8; if it prints a file, save it as UTF-8"
+            raise ProgramError(error.message, hint=hint) from None
+
     def tail(self) -> str:
         """Return the last lines of the command's output, with secrets masked."""
         self._read()
-        text = decode(bytes(self._kept[-_TAIL_BYTES_MAX:]), "replace")
+        text = as_text(bytes(self._kept[-_TAIL_BYTES_MAX:]), "replace")
         if self.size_bytes > _TAIL_BYTES_MAX:  # the first word may be half a secret
             text = text.partition("\n" if "\n" in text else " ")[2]
-        return masked(text.strip())
+        return masked(text.strip(whitespace))

@@ -81,7 +81,7 @@ async def ask_program(
     by its `setting`. If it must print something, `answer` describes that, as in "the version".
 
     Raises:
-        ProgramError: The command cannot be started, failed, or printed no answer or too much.
+        ProgramError: The command cannot be started, failed, or printed no readable answer.
         TimeLimitError: The command timed out.
         ConfigError: The command line is invalid.
     """
@@ -101,6 +101,8 @@ async def ask_program(
         )
         text, complaint = output.tail(), errors.tail()
         Ran(status, complaint or text).check(where)
+        if answer:
+            output.check_encoding(where)
         if answer and not text:
             hint = f"it must print {answer}"
             if complaint:
@@ -170,7 +172,7 @@ class StepPrograms:
                 try:
                     note(str(process.pid))
                 except ConfigError:
-                    await descendants.end()
+                    await _kill(process, descendants)
                     raise
             async with _copied(output, setting):
                 ending = _until_end(
@@ -297,7 +299,7 @@ async def _until_end(
                 descendants.close()
                 return status
     except BaseException as error:
-        await descendants.end()
+        await _kill(process, descendants)
         if not isinstance(error, TimeoutError) or not limit.expired():
             raise
         raise TimeLimitError(
@@ -306,6 +308,15 @@ async def _until_end(
         ) from None
     await descendants.end()
     return status
+
+
+async def _kill(process: Process, descendants: Descendants) -> None:
+    """Kill a command with its descendants, and wait until the event loop has seen its end.
+
+    If the loop were closed before that, Python would later warn of a process that still runs.
+    """
+    await descendants.end()
+    await process.wait()
 
 
 @asynccontextmanager

@@ -147,7 +147,11 @@ def _quote(argv: Sequence[str]) -> str:
     for end in range(2, len(argv) + 1):
         path = " ".join(argv[:end])
         if Path(located(path)).is_file():
-            return f"quote the path, because it has a blank: '{path}'"
+            escaped = path.replace(" ", "\\ ")
+            return (
+                f"quote the path, because it has a blank: '{path}'. Quotes around the whole value"
+                f" of a variable are ignored, so write '{escaped}' there"
+            )
     return ""
 
 

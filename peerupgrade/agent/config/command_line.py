@@ -7,7 +7,9 @@ import shlex
 import signal
 from contextlib import suppress
 from difflib import get_close_matches
+from itertools import pairwise
 
+from peerupgrade.base.reading.texts import check_visible
 from peerupgrade.base.wording.secrecy import masked, without_queries
 from peerupgrade.errors import ConfigError
 
@@ -27,16 +29,21 @@ def command_label(setting: str, command: str) -> str:
     return masked(f"{setting} {without_queries(command)!r}")
 
 
+def without_quoted(command: str) -> str:
+    """Return a command with empty quotes in place of everything that is quoted or escaped."""
+    return _QUOTED.sub("''", command)
+
+
 def split_command(where: str, command: str) -> list[str]:
     """Split a command as a shell would; raise `ConfigError` if it is invalid or needs one."""
-    problem = _NEEDS_SHELL.search(_QUOTED.sub("''", command))
+    problem = _NEEDS_SHELL.search(without_quoted(command))
     if problem is not None:
         quoted = masked(shlex.quote(without_queries(command)))
         raise ConfigError(
             f"{where} has {problem.group()!r}, but it runs without a shell",
             hint=f"use sh -c {quoted}, or quote it if it is an argument",
         )
-    problem = _TYPOGRAPHIC.search(_QUOTED.sub("''", command))
+    problem = _TYPOGRAPHIC.search(without_quoted(command))
     if problem is not None:
         raise ConfigError(
             f"{where} has {problem.group()!r}, which is neither a quote nor a hyphen for programs",
@@ -48,6 +55,9 @@ def split_command(where: str, command: str) -> list[str]:
         raise ConfigError(f"{where} cannot be split", hint=str(error)) from error
     if not argv:
         raise ConfigError(f"{where} is empty", hint="give a program and its arguments")
+    # A no-break space looks as if it separated two words, also in the script behind `sh -c`.
+    scripts = [word for option, word in pairwise(argv) if re.fullmatch("-[a-z]*c", option)]
+    check_visible(where, [without_quoted(text).replace(_MARK, "") for text in (command, *scripts)])
     return argv
 
 

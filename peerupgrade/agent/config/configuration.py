@@ -18,19 +18,19 @@ from pathlib import Path
 from typing import Any, get_origin
 
 from peerupgrade import settings
-from peerupgrade.adapters.compat.names import SETTINGS as OLD_SETTINGS
-from peerupgrade.adapters.compat.names import option_name, rename_settings
 from peerupgrade.agent.config import settings as agent_settings
-from peerupgrade.agent.config.command_line import split_command
+from peerupgrade.agent.config.command_line import split_command, without_quoted
 from peerupgrade.agent.config.settings import AgentSettings, CheckSettings
 from peerupgrade.agent.config.working_directory import located
-from peerupgrade.base.reading import texts
+from peerupgrade.base.reading import lists, texts
+from peerupgrade.base.reading.declarations import Declaration
 from peerupgrade.base.reading.missing import SeveralMissingError, check_none_missing
 from peerupgrade.base.reading.sources import (
     HOST,
     checked,
     from_variables,
     host_name,
+    items_of,
     pairs,
     unknown_variables,
     variable_name,
@@ -219,14 +219,11 @@ def _turn_off(chosen: dict[str, Any], names: Iterable[str]) -> None:
 
 
 def _from_file(file: str | None) -> dict[str, Any]:
-    asked = file or texts.variable("PEERUPGRADE_CONFIG")
+    asked = file or texts.visible_variable("PEERUPGRADE_CONFIG")
     path = Path(located(texts.whole_path("the path of the settings", asked or DEFAULT_FILE)))
     if not asked and not path.exists():
         return {}
-    known = [*DECLARED, *OLD_SETTINGS]
-    table = read_toml(path, known, in_tables=CheckSettings.__struct_fields__, harmless=_HARMLESS)
-    for warning in rename_settings(table):
-        _log.warning(warning)
+    table = read_toml(path, DECLARED, in_tables=CheckSettings.__struct_fields__, harmless=_HARMLESS)
     if isinstance(table.get("steps"), dict):
         table["steps"] = _step_words(table["steps"], f"steps in {path}")
     return {
@@ -246,17 +243,24 @@ def _step_words(tables: Mapping[str, Any], where: str) -> list[str]:
     return words
 
 
+def option_name(setting: str) -> str:
+    """Return the name that a setting has on the command line."""
+    return f"--{setting.replace('_', '-')}"
+
+
 def _from_environment() -> dict[str, Any]:
     """Read the settings from the `PEERUPGRADE_*` environment variables."""
-    environment = variables((*DECLARED, *OLD_SETTINGS))
-    for warning in rename_settings(environment, variable_name):
-        _log.warning(warning)
-    return from_variables(DECLARED, environment, _split_pairs)
+    return from_variables(DECLARED, variables(DECLARED), _split)
 
 
-def _split_pairs(variable: str, text: str) -> Iterable[str]:
+def _split(declared: Declaration, variable: str, text: str) -> list[str]:
+    if _has_items(declared.name):
+        return items_of(declared, variable, text)
     # Commands contain spaces, so a list of them is quoted as in a shell.
-    return split_command(variable, text) if variable.endswith("_COMMANDS") else texts.items(text)
+    for number, word in enumerate(without_quoted(text).split(), 1):
+        if re.search(r"[,;]([\w.-]+=|$)", word):
+            raise lists.two_readings(variable, number, "KEY=", "spaces")
+    return split_command(variable, text)
 
 
 def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -265,12 +269,12 @@ def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
         if _is_empty(name, value):
             continue
         option = option_name(name)
-        kind, given = get_origin(DECLARED[name].plain), value
+        declared, given = DECLARED[name], value
         if _has_items(name):
-            given = tuple(item for word in value for item in texts.option_items(word))
-        if kind is Mapping:
+            given = tuple(item for word in value for item in items_of(declared, option, word))
+        if get_origin(declared.plain) is Mapping:
             given = pairs(given, option)
-        values[name] = checked(DECLARED[name], given, option)
+        values[name] = checked(declared, given, option)
     return values
 
 
@@ -293,17 +297,12 @@ def warnings(options: Mapping[str, Any]) -> Iterator[str]:
         value = texts.variable(variable)
         if not known[variable].is_given(value):
             yield f"{variable} is empty and counts as not given"
-        elif value != os.environ[variable].strip():
+        elif value.strip() != os.environ[variable].strip():
             yield f"{variable} has quotes around its value, which are ignored"
-        is_secret = known[variable].name == "probe_headers"  # a warning would quote its values
-        if _has_items(known[variable].name) and not is_secret:
-            yield from texts.readings(variable, texts.unquoted_words(value))
     for name, given in options.items():
         if _is_empty(name, given) and not _is_turned_off(name, given):
             yield f"{option_name(name)} cannot be empty, so it counts as not given"
-        elif _has_items(name):
-            yield from texts.readings(option_name(name), given)
-    for variable, hint in unknown_variables(known, map(variable_name, OLD_SETTINGS)):
+    for variable, hint in unknown_variables(known):
         yield f"{variable} is not a setting and has no effect: {hint}"
     for name in ("store", "lock_servers"):
         given = options.get(name, ())

@@ -20,7 +20,6 @@ from peerupgrade.base.reading.declarations import (
     declarations,
 )
 from peerupgrade.base.wording.secrecy import masked, queries_in
-from peerupgrade.core.model import levels
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import HTTP, STORE, VERSION
 
@@ -93,7 +92,6 @@ class AgentSettings:
             " PEERUPGRADE_VERSION). It is asked about the installed release, and about the one that"
             " an upgrade is planned, started or prepared for.",
             instead_of="lowest_supported",
-            level=levels.ANY,
         ),
     ] = ""
 
@@ -133,7 +131,6 @@ class AgentSettings:
             " socket. The program gets the sockets as from systemd (LISTEN_FDS). In an upgrade the"
             " new release then starts beside the old one, which serves until the new one is"
             " healthy.",
-            level=levels.ANY,
         ),
     ] = ()
     run_stop_s: Annotated[
@@ -149,7 +146,6 @@ class AgentSettings:
             PROGRAM,
             "Signal that stops the program. Some servers finish their requests only on another one"
             " than SIGTERM, such as SIGQUIT.",
-            level=levels.ANY,
         ),
     ] = "SIGTERM"
     healthy_after_s: Annotated[
@@ -177,7 +173,6 @@ class AgentSettings:
             "Command that runs once for the cluster, on the master, before the acting version rises"
             " to {version}. PEERUPGRADE_VERSION and PEERUPGRADE_PREVIOUS are in its environment. It"
             " has no time limit, and is repeated until it succeeds.",
-            level=levels.ANY,
         ),
     ] = ""
     migration_command: Annotated[
@@ -187,7 +182,6 @@ class AgentSettings:
             "Like before_command, but it runs after every member has confirmed {version}. The"
             ' cluster cannot be rolled back after it, unless its last line is "peerupgrade:'
             ' rollback is safe".',
-            level=levels.ANY,
         ),
     ] = ""
     version_url: Annotated[
@@ -213,7 +207,6 @@ class AgentSettings:
             PROGRAM,
             "Where the version is in the answer to version_url or version_command: a field of JSON,"
             " such as build.version, or a header, such as header:X-Version.",
-            level=levels.ANY,
         ),
     ] = ""
 
@@ -233,7 +226,6 @@ class AgentSettings:
             "Headers that are sent to health_url and version_url, such as Host and"
             " X-Forwarded-Proto.",
             secret=True,
-            level=levels.ANY,
         ),
     ] = field(default_factory=dict, repr=False)
     health_address: Annotated[
@@ -319,7 +311,6 @@ class AgentSettings:
             UPGRADE,
             "Commands that `peerupgrade restart --task NAME` runs on one node after the other, such"
             ' as reboot = "systemctl reboot".',
-            level=levels.TASKS,
         ),
     ] = field(default_factory=dict)
     reboot_tasks: Annotated[
@@ -328,7 +319,6 @@ class AgentSettings:
             UPGRADE,
             "Names of the tasks that always reboot the machine. After such a task, the node stays"
             " drained until the machine has started again.",
-            level=levels.ANY,
         ),
     ] = ()
     catch_up: Annotated[
@@ -337,7 +327,6 @@ class AgentSettings:
             UPGRADE,
             "If this host has missed a rollout, so that its release is too old to join, install the"
             " last good release with the steps of an upgrade. It needs an install step.",
-            level=levels.ANY,
         ),
     ] = False
     is_done_command: Annotated[
@@ -382,7 +371,6 @@ class AgentSettings:
             NOTIFICATIONS,
             "Format of these requests: json has all fields; the others are what that chat program"
             " accepts.",
-            level=levels.ANY,
         ),
     ] = "json"
     notify_key: Annotated[
@@ -395,9 +383,7 @@ class AgentSettings:
     ] = field(default="", repr=False)
     notify_proxy: Annotated[
         _Url,
-        about(
-            NOTIFICATIONS, "URL of an HTTP proxy for these requests.", secret=True, level=levels.ANY
-        ),
+        about(NOTIFICATIONS, "URL of an HTTP proxy for these requests.", secret=True),
     ] = field(default="", repr=False)
     notify_command: Annotated[
         str,

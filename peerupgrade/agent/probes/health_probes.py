@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import TypeAlias
 from urllib.parse import urlencode, urlsplit
@@ -168,7 +168,7 @@ async def fetch(url: str, **parameters: str) -> str:
 
     Raises:
         UnavailableError: The connection failed, or there was an error status.
-        ConfigError: The text is too long.
+        ConfigError: The text is too long, or not UTF-8.
     """
     asked = f"{url}{'&' if '?' in url else '?'}{urlencode(parameters)}" if parameters else url
     chain = await Request(asked, body_bytes=_ANSWER_BYTES_MAX + 1).send()
@@ -183,7 +183,7 @@ def _text_of(url: str, answer: Answer) -> str:
             f"{shown_url(url)} returned more than {_ANSWER_BYTES_MAX:,} bytes",
             hint="give a URL or a query with a shorter answer",
         )
-    return decode(answer.body, "replace")
+    return decode(answer.body, f"the answer of {shown_url(url)}", "make the server send UTF-8")
 
 
 def _refusal(url: str, chain: Chain) -> UnavailableError:
@@ -208,11 +208,12 @@ async def _version_at_url(settings: AgentSettings, received: Received | None = N
         return await version_in_header_at(Request(url, headers), header, timeout_s, received)
     request = Request(url, headers, body_bytes=_ANSWER_BYTES_MAX + 1)
     chain = await _send(request, timeout_s, received)
-    for answer in chain.answers:
-        version = version_in(_text_of(url, answer), field) if answer.status in _HEALTHY else ""
+    for answer in (answer for answer in chain.answers if answer.status in _HEALTHY):
         # The body of a redirect is usually a sentence for people, but it may be the version.
-        if version and (not answer.location or _WORD_WITH_DIGIT.fullmatch(version)):
-            return version
+        with suppress(ConfigError) if answer.location else nullcontext():
+            version = version_in(_text_of(url, answer), field)
+            if version and (not answer.location or _WORD_WITH_DIGIT.fullmatch(version)):
+                return version
     if chain.status not in _SUCCESS:
         raise _refusal(url, chain)
     received.text += ", without a version"

@@ -9,7 +9,7 @@ from contextlib import suppress
 from itertools import islice
 
 from peerupgrade.agent.config.settings import HEADER_PREFIX
-from peerupgrade.base.reading.texts import plain
+from peerupgrade.base.reading.texts import check_visible, plain
 from peerupgrade.base.wording.foreign_text import clean_text
 from peerupgrade.base.wording.secrecy import without_queries
 from peerupgrade.errors import ConfigError
@@ -35,12 +35,16 @@ def version_in(text: str, field: str = "") -> str:
     """Return the version in a text; "" if it has none.
 
     `field` is the path of a field of JSON, such as `build.version`. Without it, the version is the
-    field `version` of a JSON object, or else the whole text.
+    field `version` of a JSON object, or else the whole text. An invisible character in the
+    version raises `ConfigError`.
     """
     document = _decoded(text)
     is_json = field or isinstance(document, dict)
     version = _value_at(document, field or "version") if is_json else plain(text)
-    return version if isinstance(version, str) and "\n" not in version else ""
+    if not isinstance(version, str) or "\n" in version:
+        return ""
+    check_visible(f"the version {quoted(version)}", version)
+    return version
 
 
 def quoted(text: str) -> str:
@@ -67,7 +71,7 @@ def field_advice(text: str, headers: Mapping[str, str] | None) -> str:
 def _decoded(text: str) -> object:
     """Decode JSON, or return None. Numbers stay text, because 1.10 is not the version 1.1."""
     with suppress(ValueError, RecursionError):
-        return json.loads(text.removeprefix("\ufeff"), parse_float=str, parse_int=str)
+        return json.loads(text, parse_float=str, parse_int=str)
     return None
 
 

@@ -49,7 +49,7 @@ from peerupgrade.errors import PeerUpgradeError, ProgramError, TimeLimitError
 log = logging.getLogger("peerupgrade")
 
 CHECK = "--check"
-CHECKED = "the settings are valid"  # printed by `--check`; releases before 0.2 print nothing
+CHECKED = "the settings are valid"  # printed by `--check`; the running agent of 0.6.0 looks for it
 _VARIABLE = "_PEERUPGRADE_HANDOVER"
 _CHECK_S = 60.0
 _PAUSE_S = 5.0
@@ -65,7 +65,7 @@ class RunningProgram:
         until_s: The end of the node's lease in seconds since boot, or 0 without a lease.
         sockets: The listening sockets that the agent has given to the program, by address.
         mark: The name with which the program's processes are marked, so that all of them can be
-            found. It is empty if an older release of the agent has started the program.
+            found. It is empty if the program was left running by an agent that was killed.
     """
 
     pid: int
@@ -121,15 +121,11 @@ def received_handover() -> Handover:
     return replace(handover, signals_fd=-1)
 
 
-async def check_next_agent(handover: Handover) -> bool:
+async def check_next_agent(handover: Handover) -> None:
     """Check that the installed release of peerupgrade accepts the settings, with `--check`.
 
     The running agent does this before it replaces itself by that release, because the supervised
     program would die if the new agent could not start. `handover` has no program or descriptors.
-
-    Returns:
-        Whether that release unblocks SIGTERM and SIGINT at its start. If not, they must not be
-        blocked during the replacement, or the new agent would never receive them.
 
     Raises:
         ProgramError: The release rejects the settings.
@@ -162,7 +158,6 @@ async def check_next_agent(handover: Handover) -> bool:
         raise ProgramError(
             f"the check {how}", hint=printed[-1] if printed else "it printed nothing"
         )
-    return CHECKED.encode() in output
 
 
 async def _parts(reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
@@ -177,7 +172,6 @@ def exec_next_agent(handover: Handover, variables: Mapping[str, str]) -> NoRetur
     handover.set_inheritable(inheritable=True)
     try:
         os.chdir(working_directory())  # a link may have moved
-        collect_signals(handover.signals_fd)  # an earlier release does not read the pipe
         os.execve(command[0], command, environment)  # noqa: S606 - no shell is needed
     except OSError as error:
         handover.set_inheritable(inheritable=False)
@@ -209,7 +203,7 @@ def start_again(handover: Handover, error: PeerUpgradeError, variables: Mapping[
 
     async def after_pause() -> None:
         if await _may_go_on(program):
-            signals_fd = await hold_signals(stops=True)
+            signals_fd = await hold_signals()
             hold = replace(program, output_fd=output.hand_over())
             exec_next_agent(replace(handover, program=hold, signals_fd=signals_fd), variables)
 

@@ -33,12 +33,12 @@ class Succession:
         old: ProgramRun,
         versions: tuple[str, str],
         variables: Mapping[str, str],
-        take_over: Callable[[ProgramRun], None],
+        switch_to: Callable[[ProgramRun], None],
         report_wait: Callable[[str], None],
     ) -> bool:
         """Start a new release beside the running one, and switch over once it is healthy.
 
-        `take_over` is called with the new run as soon as that gets all new connections.
+        `switch_to` is called with the new run as soon as that gets all new connections.
 
         Returns:
             True after the switch. False if the old run ended before it, so that nothing serves.
@@ -61,7 +61,7 @@ class Succession:
             finally:
                 healthy.cancel()
             self._starter.use(new)
-            take_over(new)
+            switch_to(new)
             last = old
         finally:
             self._ending = asyncio.create_task(self._end(last, served=last is old))

@@ -42,18 +42,13 @@ def hold_requests() -> None:
     signal.pthread_sigmask(signal.SIG_BLOCK, REQUESTS)
 
 
-async def hold_signals(*, stops: bool) -> int:
+async def hold_signals() -> int:
     """Block the agent's signals, so that they stay pending while `exec` replaces the agent.
-
-    Without `stops`, SIGTERM and SIGINT are not blocked, and end the process immediately.
 
     Returns:
         The read end of a pipe with the signals that other threads receive, for `collect_signals`.
     """
-    signal.pthread_sigmask(signal.SIG_BLOCK, REQUESTS + STOPS if stops else REQUESTS)
-    if not stops:
-        for number in STOPS:
-            asyncio.get_running_loop().remove_signal_handler(number)
+    signal.pthread_sigmask(signal.SIG_BLOCK, REQUESTS + STOPS)
     pipe = os.pipe()
     for end in pipe:
         os.set_blocking(end, False)

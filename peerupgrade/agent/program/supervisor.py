@@ -168,7 +168,7 @@ class Supervisor:
         """True if an earlier agent has started the program."""
         return self._adopted is not None
 
-    async def take_over(self, *, leased: bool) -> None:
+    async def adopt(self, *, leased: bool) -> None:
         """Adopt the program that a killed agent has left running, instead of starting it anew.
 
         The program is adopted only if it was started with the configured command, and runs the
@@ -294,7 +294,7 @@ class Supervisor:
                 self._in_turn = True
                 return f"the program has served with {versions[0]} all the time"
             if await self.succession.replace(
-                old, versions, variables, self._take_over, context.report_wait
+                old, versions, variables, self._switch_to, context.report_wait
             ):
                 return f"{self._starter.where(versions[0])} has taken over"
         return await call_step(self._limited("restart", self._stop_and_start), context)
@@ -305,7 +305,7 @@ class Supervisor:
         await self._start_in_turn()
         return f"{self._where} runs"
 
-    def _take_over(self, new: ProgramRun) -> None:
+    def _switch_to(self, new: ProgramRun) -> None:
         self._run, self._versions, self._in_turn = new, new.versions, True
         self._node.installed_changed(*new.versions)
         write_left_running(self._record, new.process.pid, self._starter.command, new.versions)

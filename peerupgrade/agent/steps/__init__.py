@@ -12,7 +12,6 @@ from functools import partial
 from importlib.metadata import EntryPoint, entry_points
 from typing import Any, TypeAlias
 
-from peerupgrade.adapters.compat.names import step_method
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import (
@@ -96,7 +95,7 @@ def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> Turn
         elif name is not None:
             run = with_timeout(getattr(loaded[name], step), f"{step} of steps {name!r}", timeout_s)
             is_replaced = step == "restart" and getattr(loaded[name], "replaces_agent", False)
-            merged[REPLACE if is_replaced else step] = (run, step_method(loaded[name], "is_done"))
+            merged[REPLACE if is_replaced else step] = (run, getattr(loaded[name], "is_done", None))
     return merged
 
 

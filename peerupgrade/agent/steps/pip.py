@@ -113,9 +113,9 @@ class Pip:
                 _write(self._marker, context.version)
                 await asyncio.to_thread(self._copy.restore)
                 self._marker.unlink()
-                if self._has(context.version):  # earlier releases could mislabel their backup
+                if self._has(context.version):  # a stored backup may be labelled wrongly
                     return f"{wanted} in {self._venv}, as it was before"
-            repairs = self._marker.exists()  # an earlier release has left a partial install
+            repairs = self._marker.exists()  # a partial install that no backup has undone
             if not repairs and self._has(context.version):
                 # A repeated step must not replace the backup, which a rollback still needs. pip has
                 # nothing to replace either, and at most adds a missing dependency.
@@ -131,6 +131,8 @@ class Pip:
             _write(self._marker, before)  # mutant: pip marker
         try:
             async with self._pip:
+                if repairs:
+                    self._remove_unfinished_metadata()
                 await self._run(context.version, *(["--force-reinstall"] if repairs else []))
                 self._copy.installed(self._packages())
                 self._marker.unlink()
@@ -183,6 +185,15 @@ class Pip:
 
     def _version(self) -> str | None:
         return package_version(self._package, packages_of(self._venv))
+
+    def _remove_unfinished_metadata(self) -> None:
+        """Remove what a killed pip has left without `RECORD`, because pip refuses to replace it."""
+        for directory in packages_of(self._venv):
+            for metadata in Path(directory).glob("*.dist-info"):
+                installer = metadata / "INSTALLER"  # other installers may omit RECORD on purpose
+                is_foreign = installer.exists() and bounded.file_text(installer).strip() != "pip"
+                if not (is_foreign or (metadata / "RECORD").exists()):
+                    shutil.rmtree(metadata)
 
     def _packages(self) -> str:
         """Return the environment's packages as sorted lines of the form `NAME==VERSION`."""

@@ -6,14 +6,13 @@ step, because a drain may wait for other nodes that are stopping, too.
 
 A file in the state directory tells the next agent to run the undrain step, which it does once the
 program is healthy. Until that step has succeeded, the node reports that its health is unknown. So
-the slot cannot be returned, and the node counts against the budget, even for older releases.
+the slot cannot be returned, and the node counts against the budget.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,7 +20,6 @@ from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.agent.notifying.service_manager import ServiceManager
 from peerupgrade.agent.steps import TurnSteps
 from peerupgrade.base.backoff import Backoff
-from peerupgrade.base.reading import bounded
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.program.calling import call_step
@@ -30,7 +28,6 @@ from peerupgrade.runtime.program.turn_callbacks import TurnContext
 log = logging.getLogger("peerupgrade")
 
 _RETRY = Backoff(1.0, 30.0)
-_BEFORE_UNDRAINING = re.compile(r'(?m)^__version__ = "0\.(1\.|2\.0\.dev)')
 
 
 class SlotDrain:
@@ -61,7 +58,7 @@ class SlotDrain:
 
         `timeout_s` is how long systemd must then wait for the step and the rest of the stop.
         """
-        if "drain" not in self._steps or not _next_agent_undrains():
+        if "drain" not in self._steps:
             return
         try:
             if not await self._node.has_slot_of_operator():
@@ -99,11 +96,3 @@ class SlotDrain:
             return False
         log.info("%s: The %s step for the planned stop has succeeded.", name, step)
         return True
-
-
-def _next_agent_undrains() -> bool:
-    """False if the release of peerupgrade on the disk is now too old to undrain after a stop."""
-    with suppress(OSError):
-        source = bounded.file_text(Path(__file__).parents[2] / "__init__.py")
-        return _BEFORE_UNDRAINING.search(source) is None
-    return True

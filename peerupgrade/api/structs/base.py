@@ -31,7 +31,7 @@ class Request(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omi
     """Parameters of an endpoint: the query of a GET, the JSON body of a POST.
 
     A client leaves out parameters that have their default value. Nodes refuse unknown parameters,
-    so this lets an older node accept any request that does not set a newer parameter.
+    so this lets a node of the previous release accept any request that sets no newer parameter.
     """
 
     def __post_init__(self) -> None:
@@ -67,7 +67,8 @@ class Reason(Request, frozen=True, kw_only=True):
 class Response(Struct, frozen=True, kw_only=True):
     """The base class of all responses of the HTTP API, and of the objects nested in them.
 
-    Every field has a default that means "unknown", because older nodes do not send newer fields.
+    Every field has a default that means "unknown", because a node of the previous release does not
+    send the newest fields.
     Each time has two fields: the caller sets the one that ends in `_ms`, and the one with ISO 8601
     text is derived from it.
     """

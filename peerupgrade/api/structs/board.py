@@ -36,7 +36,7 @@ class Concern(Response, frozen=True, kw_only=True):
         urgent: Whether something has gone wrong, and an operator must act.
         subjects: The names of the affected nodes, if there are any.
         actions: The commands in the remedy that the live page can run.
-        ways: The remedy as values, the best first. Older nodes send none.
+        ways: The remedy as values, the best first.
     """
 
     code: str = ""

@@ -18,10 +18,7 @@ class CollectionProgress(Response, frozen=True, kw_only=True):
         converter: The name of the node that converts, or last did; null if none ever did.
         parked: The number of records that could not be converted.
         skipped: The number of records that an operator has chosen to leave unconverted.
-        lost: The fields that the latest downgrade has lost or changed when it converted records
-            back, each with its number of records.
-        uncounted: The number of records that an older peerupgrade has converted back, without
-            counting their fields.
+        lost, uncounted: Always empty and 0, because a conversion loses only lossy fields.
     """
 
     name: str = ""
@@ -119,7 +116,7 @@ class RehearsalPart(Response, frozen=True, kw_only=True):
         result: The result for these records alone.
         cursor: The cursor for the next request; empty if the trial cannot be continued.
         is_last: Whether the end of the collection was reached. If not, and there is no cursor,
-            the time is over, or a member with an older peerupgrade has tried a sample instead.
+            the time is over.
     """
 
     result: CollectionRehearsal = field(default_factory=CollectionRehearsal)
@@ -146,8 +143,9 @@ class ResolvedRecords(Response, frozen=True, kw_only=True):
         keys: The keys of the skipped or deleted records, as far as they were parked just before
             the request.
         replaced, unreadable: The number of records that stay skipped, because their key exists
-            again, or because no member reads their format at the acting version.
-        overwritten: The number of earlier skipped values that a skip of the same keys has replaced.
+            again, or because no member reads their format at the acting version. After a skip,
+            `replaced` is the number that stay parked, because their key has a skipped value.
+        overwritten: Always 0, because a skipped value is never overwritten.
     """
 
     count: int | None = None
@@ -166,7 +164,7 @@ class BackConversion(Response, frozen=True, kw_only=True):
         records: The number of those records.
         sampled, failed: How many of them were tried, and how many of these would be parked.
             `failures` lists some.
-        lost: The fields that differ in the sample after a conversion back and forward again.
+        lost: The fields that the sample would lose, unless its formats name them as lossy.
         no_sample: Why no sample could be tried; otherwise empty.
         left_out: The number of records that were not tried, and so may lose further fields.
     """

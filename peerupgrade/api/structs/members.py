@@ -49,14 +49,12 @@ class Member(Reachability, frozen=True, kw_only=True):
             version), `suspend` (stops when its membership expires), or `serve` (is ephemeral, and
             serves with its last known version).
         release: The release of peerupgrade that it runs.
-        loopback: An id that members have in common if they share a loopback interface. Older
-            releases have none.
+        loopback: An id that members have in common if they share a loopback interface.
         release_evidence: How it is known that its program runs the installed release: `embedded`
-            (the node is inside the program), `asked` (by a version probe), `not checked`, or
-            `unknown` (its peerupgrade is too old to tell).
+            (the node is inside the program), `asked` (by a version probe), or `not checked`.
         lacks_restart: Whether it is an agent with an install step, but without a restart step.
         program: The command in which an ephemeral node is embedded, such as `gunicorn` or `celery
-            worker`. It is empty for other nodes, and for those of older releases.
+            worker`. It is empty for other nodes.
     """
 
     name: str = ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
+import msgspec
 from msgspec import Meta
 
 from peerupgrade.api.structs.base import Author, Line, Request, Text, VersionText
@@ -211,10 +212,11 @@ class ReturnSlot(Request, frozen=True, kw_only=True):
 
 
 class ParkedKey(Request, frozen=True, kw_only=True):
-    """A request to show a record that could not be converted."""
+    """A request to show a record that could not be converted, or that was `skipped` for that."""
 
     collection: Line
     key: Text
+    skipped: bool = False
 
 
 class DeleteOrphaned(Request, frozen=True, kw_only=True):
@@ -237,7 +239,9 @@ class ResolveParked(Request, frozen=True, kw_only=True):
         action: `retry` converts them again, `skip` sets them aside unconverted, `delete` removes
             them.
         skipped: With `retry`, bring back skipped records instead, unless their key exists again or
-            no member reads their format.
+            no member reads their format. With `delete`, delete skipped records instead.
+        lossy: With `retry`, the fields that any record of the collection may lose in the present
+            conversion.
     """
 
     collection: Line
@@ -245,6 +249,7 @@ class ResolveParked(Request, frozen=True, kw_only=True):
     action: Literal["retry", "skip", "delete"]
     by: Line
     skipped: bool = False
+    lossy: tuple[Line, ...] = ()
 
 
 class RunMigration(Request, frozen=True, kw_only=True):
@@ -453,8 +458,8 @@ class Downgrade(Request, frozen=True, kw_only=True):
         now: Stop the running steps of that rollout instead of waiting for their end.
         skip: The names of nodes on which `install` installs nothing.
         strategy: The options for installing it, such as how many nodes may be down at a time.
-        convert_back: Convert records in newer formats back, which loses what the older formats
-            cannot hold. The older release serves only afterwards.
+        convert_back: Convert records in newer formats back. One that would lose a field is parked.
+            The older release serves only afterwards.
     """
 
     version: VersionText
@@ -479,7 +484,12 @@ class PlanDowngrade(Downgrade, frozen=True, kw_only=True):
 
 
 class StartDowngrade(Downgrade, frozen=True, kw_only=True):
-    """A request to lower the acting version to `version`, and perhaps to install that release."""
+    """A request to lower the acting version to `version`, and perhaps to install that release.
+
+    Attributes:
+        lossy: With `convert_back`, the fields that records may lose, for each collection.
+    """
 
     by: Line
     reason: Text = ""
+    lossy: dict[Line, tuple[Line, ...]] = msgspec.field(default_factory=dict)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any, Self
-
 from msgspec import field
 
 from peerupgrade.api.structs.base import Freshness, Response
@@ -128,11 +126,6 @@ class Hold(Response, frozen=True, kw_only=True):
     until: str | None = None
     until_ms: int | None = None
 
-    @classmethod
-    def of(cls, source: Any, /, **given: Any) -> Self:
-        """Build the response with the reason that operators are to see."""
-        return super().of(source, **{"reason": source.shown_reason, **given})
-
 
 class Freeze(Response, frozen=True, kw_only=True):
     """A period in which nothing is upgraded."""
@@ -230,7 +223,7 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
         data: All shared data is in the format of this version or newer.
         lowest_supported: The oldest version that every member supports.
         hold: Of the orders that hold back the acting version, the one that lasts longest.
-        holds: All of these orders, oldest first. Older nodes send none, and know only `hold`.
+        holds: All of these orders, oldest first.
         bake: The period for which all nodes must run the next version before it becomes active,
             once that period has begun.
         data_pause: The order that pauses the conversion of shared data, if any.
@@ -268,12 +261,7 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
     partitions: int = 1
     repartition: Repartition | None = None
     rollout_id: str | None = None
-    holds: tuple[Hold, ...] | None = None
-
-    @property
-    def all_holds(self) -> tuple[Hold, ...]:
-        """The orders that hold back the acting version, whatever release the node has."""
-        return self.holds or ((self.hold,) if self.hold is not None else ())
+    holds: tuple[Hold, ...] = ()
 
 
 class ProbeAnswer(Response, frozen=True, kw_only=True):
@@ -377,7 +365,7 @@ class Blocker(Response, frozen=True, kw_only=True):
         in_progress: Whether the cluster is working on it, and needs no operator.
         urgent: Whether something has gone wrong, and an operator must act.
         actions: The commands in the remedy that the live page can run.
-        ways: The remedy as values, the best first. Older nodes send none.
+        ways: The remedy as values, the best first.
         plural: The evidence as it reads for several nodes, for which `{nodes}` stands; or empty.
     """
 
@@ -388,7 +376,7 @@ class Blocker(Response, frozen=True, kw_only=True):
     evidence: str = ""
     remedy: str = ""
     in_progress: bool = False
-    urgent: bool | None = None
+    urgent: bool = False
     actions: tuple[str, ...] = ()
     ways: tuple[Way, ...] = ()
     plural: str = ""
@@ -536,7 +524,7 @@ class Event(Response, frozen=True, kw_only=True):
 
     Attributes:
         revision: The number of the newest change to the cluster's state that the node knew.
-        sentence: What has happened, in the words of the node's log. An older node sends none.
+        sentence: What has happened, in the words of the node's log.
     """
 
     at: str | None = None
@@ -566,7 +554,7 @@ class Doctor(Response, frozen=True, kw_only=True):
 
     Attributes:
         findings: The results, in the order of the checks.
-        covers_members: Whether they include the state of the members. Older nodes leave that out.
+        covers_members: Whether they include the state of the members, which is always true.
     """
 
     findings: tuple[Finding, ...] | None = None

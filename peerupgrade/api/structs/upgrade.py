@@ -172,7 +172,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     last_task: EndedRollout | None = None
     switch_pending: bool = False
     verified: bool | None = None
-    migration_in_doubt: bool | None = None
+    migration_in_doubt: bool = False
     accepted: AcceptedRollout | None = None
     warnings: tuple[str, ...] = ()
     blockers: tuple[Blocker, ...] = ()
@@ -235,7 +235,7 @@ class PlannedNode(Response, frozen=True, kw_only=True):
     """A node in the plan of an upgrade.
 
     Attributes:
-        state: The same as in the list of members; empty in the answer of an older node.
+        state: The same as in the list of members.
         membership: `serving`, `standby` (it may not serve yet) or `away` (it was stopped or is
             being upgraded).
         reachable: False if its membership has expired, or it is down or suspected to be.
@@ -423,7 +423,7 @@ class DowngradePlan(Freshness, frozen=True, kw_only=True):
         waits_for: The nodes that do not answer. It ends only once they are back, or excluded.
         gives_up: The release whose rollout would be rolled back; otherwise null.
         repeats: The rollout that does this already, or has done it; otherwise null.
-        open_jobs: The backlogs that have jobs of newer versions; null if the node does not count.
+        open_jobs: The backlogs that have jobs of newer versions.
         conversions: The collections with records in newer formats, if `convert_back` was given.
     """
 
@@ -440,7 +440,7 @@ class DowngradePlan(Freshness, frozen=True, kw_only=True):
     gives_up: str | None = None
     repeats: AcceptedRollout | None = None
     conversions: tuple[BackConversion, ...] = ()
-    open_jobs: tuple[OpenJobs, ...] | None = None
+    open_jobs: tuple[OpenJobs, ...] = ()
 
 
 class Admission(Response, frozen=True, kw_only=True):

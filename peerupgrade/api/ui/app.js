@@ -264,7 +264,7 @@ async function ask(path, form, names) {
   for (const input of form.querySelectorAll("input")) {
     const value = input.type === "hidden" ? true : input.type === "checkbox" ? input.checked : input.type === "number" ? Number(input.value) : input.value.trim();
     const [outer, inner] = input.name.split(".");
-    if (value === "" && !input.required) continue; // an older node may not know the field
+    if (value === "" && !input.required) continue; // the node then uses its default
     if (inner) body[outer] = { ...body[outer], [inner]: value };
     else body[outer] = value;
   }
@@ -282,7 +282,7 @@ async function ask(path, form, names) {
 async function report(title) {
   const { entries } = await call("v1/history?count=20");
   const entry = entries.find((one) => !one.routine);
-  tell(`${title}: done.${entry ? ` History: ${words(entry.kind)}, by ${shownField(entry, "by")}, revision ${entry.revision}.` : ""}`);
+  tell(`${title}: done.${entry ? ` History: ${words(entry.kind)}, by ${entry.shown_by}, revision ${entry.revision}.` : ""}`);
 }
 
 function tell(text) {
@@ -322,7 +322,6 @@ const reasonOf = ({ by, reason }) => (reason.startsWith(`${by}: `) ? reason : `$
 const shownStep = (step) => WORDS.steps[step] ?? step;
 const shownState = (member) => words(WORDS.states[member.state] ?? member.state);
 const shownCode = (code) => words(WORDS.codes[code] ?? code);
-const shownField = (response, name) => response[`shown_${name}`] ?? response[name];
 
 const OPTION_TEXTS = {
   budget: (value) => `at most ${typeof value === "number" ? nodes(value) : `${value} of the nodes`} down`,
@@ -342,7 +341,7 @@ function optionText([name, value]) {
 
 function shownHeadline() {
   if (state.lost) return { state: "unknown", text: "The state of the cluster is not known" };
-  return { ...state.headline, text: shownField(state.headline, "text") };
+  return { ...state.headline, text: state.headline.shown_text };
 }
 
 const isDown = (member) => member.state !== "serving";
@@ -460,7 +459,7 @@ function summary(members) {
 
 const versionOf = (concern) => concern.ways.find((way) => way.act === "rollback")?.arguments?.[0] ?? state.upgrade.rollback_to;
 
-const ownerOf = (concern) => (concern.code === "hold" && state.cluster.holds?.find((one) => one.at_ms === concern.since_ms)?.by) || undefined;
+const ownerOf = (concern) => (concern.code === "hold" && state.cluster.holds.find((one) => one.at_ms === concern.since_ms)?.by) || undefined;
 
 const remedyOf = (concern) => [
   concern.remedy && !concern.in_progress ? h("p", {}, `What to do: ${concern.remedy}`) : null,
@@ -487,11 +486,11 @@ function concerns(codes) {
       h("p", {}, one.evidence), remedyOf(one)))));
 }
 
-/** What blocks nothing: the warnings, and what nothing has checked. An older node sends less. */
+/** What blocks nothing: the warnings, and what nothing has checked. */
 function remarks() {
   const remark = (title, one) => h("p", {}, h("strong", {}, `${title}: `), `${one.text}. What to do: ${one.hint}`);
-  return part("warnings", (state.warnings ?? state.why.warnings).map((one) => remark(`Warning about ${one.subject}`, one)),
-    (state.why.unchecked ?? []).map((one) => remark("Not checked", one)));
+  return part("warnings", state.warnings.map((one) => remark(`Warning about ${one.subject}`, one)),
+    state.why.unchecked.map((one) => remark("Not checked", one)));
 }
 
 function memberTable(members) {
@@ -532,9 +531,9 @@ const DRAWN = {
         tiles(members)),
       concerns(),
       remarks(),
-      part("jobs", cluster.jobs?.length ? [h("h2", {}, "Master jobs"), table(["Job", "State", "Node", "For", "Note"], cluster.jobs.map((one) => [one.name, one.state, one.node || "-", since(one.since_ms), one.note]))] : null),
+      part("jobs", cluster.jobs.length ? [h("h2", {}, "Master jobs"), table(["Job", "State", "Node", "For", "Note"], cluster.jobs.map((one) => [one.name, one.state, one.node || "-", since(one.since_ms), one.note]))] : null),
       part("details", h("h2", {}, "Details"),
-        h("p", {}, cluster.master ? `The master is ${cluster.master}.` : "There is no master.", cluster.hold && ` The acting version is held by ${(cluster.holds ?? [cluster.hold]).map(reasonOf).join("; and by ")}`),
+        h("p", {}, cluster.master ? `The master is ${cluster.master}.` : "There is no master.", cluster.hold && ` The acting version is held by ${cluster.holds.map(reasonOf).join("; and by ")}`),
         filterField("Find nodes"), memberTable(members)),
     ];
   },
@@ -542,7 +541,7 @@ const DRAWN = {
   rollout() {
     const { rollout, last_rollout: last, last_task: task, warnings } = state.upgrade;
     const ended = last && h("p", {}, `Last rollout: to ${last.version}, ${last.outcome} at ${moment(last.ended_at_ms)}, took ${span(last.duration_s)}.`, last.cause ? ` ${last.cause}` : "",
-      last.unprepared?.length ? ` The prepare step was skipped on ${last.unprepared.join(", ")}.` : "");
+      last.unprepared.length ? ` The prepare step was skipped on ${last.unprepared.join(", ")}.` : "");
     if (!rollout) return [h("p", {}, "No rollout is in progress."), ended, remarks(),
       last || task ? timeline() : null,
       task && h("p", {}, `Last task: ${task.task}, ${task.outcome} at ${moment(task.ended_at_ms)}, took ${span(task.duration_s)}.`),
@@ -591,11 +590,11 @@ const DRAWN = {
     if (!state.history) return [h("p", {}, "Loading ...")];
     const chosen = view().detail;
     const wanted = state.filter.toLowerCase();
-    const matches = (one) => (wanted ? `${one.kind} ${shownField(one, "by")} ${one.inputs}`.toLowerCase().includes(wanted) : !one.routine);
+    const matches = (one) => (wanted ? `${one.kind} ${one.shown_by} ${one.inputs}`.toLowerCase().includes(wanted) : !one.routine);
     const found = state.history.filter((one) => (chosen ? one.id === chosen : matches(one)));
     const hidesSome = !chosen && !wanted && found.length < state.history.length;
     const why = (id, inputs) => (chosen || inputs.length <= WHY_CHARS_MAX ? inputs : [inputs.slice(0, WHY_CHARS_MAX).replace(/ \S*$/, " "), h("a", { href: `#history/${id}` }, "show all")]);
-    const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), shownField(one, "by"), one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, why(one.id, shownField(one, "inputs"))]);
+    const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), one.shown_by, one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, why(one.id, one.shown_inputs)]);
     return [
       chosen ? h("p", {}, h("a", { href: "#history" }, "All entries")) : filterField("Find entries"),
       table(["Time", "Change", "By", "Acting version", "Why"], rows),

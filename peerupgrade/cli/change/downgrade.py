@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import nullcontext, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
 from typing import Annotated
 
 from cyclopts import Parameter
@@ -17,7 +17,7 @@ from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.change import open_jobs, previews
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import By, Reason, author, flag
+from peerupgrade.cli.options.common import By, Reason, author, flag, option
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect, next_poll
 from peerupgrade.cli.options.versions import is_same_version
 from peerupgrade.cli.terminal.assessment import print_problems
@@ -26,11 +26,13 @@ from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.assessment.outcome import stuck_conversion
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.errors import ConfigError, ExitCode
+from peerupgrade.errors import ExitCode
 
 _Version = Annotated[str, Parameter(help="Acting version to return to.")]
-ConvertBack = Annotated[
-    bool, flag("Convert records in newer formats back. What the older format cannot hold is lost.")
+ConvertBack = Annotated[bool, flag("Convert records in newer formats back.")]
+Lossy = Annotated[
+    tuple[str, ...],
+    option("COLLECTION:FIELD that records may lose in that conversion; repeat it for several."),
 ]
 _PROGRESS_S = 2.0
 _HISTORY_PAGES = (100, HISTORY_PAGE_MAX)
@@ -42,13 +44,14 @@ async def plan(
     /,
     *,
     convert_back: ConvertBack = False,
+    lossy: Lossy = (),
     sample: previews.Sample = None,
     target: Target = DEFAULT,
 ) -> int:
     """Check whether the acting version can be lowered; changes nothing.
 
-    With --convert-back, it tries every record without writing it, names the fields that would be
-    lost, and counts the records that would be parked.
+    With --convert-back, it tries every record without writing it, and counts the records that
+    would be parked. A field that would be lost forbids the downgrade, unless it is named as lossy.
 
     Exit code: 0 if it can, 5 if something forbids it.
 
@@ -59,7 +62,7 @@ async def plan(
     response = await previews.plan_downgrade(
         client, sample, version=version, convert_back=convert_back
     )
-    response = await previews.try_back_conversions(client, response)
+    response = await previews.try_back_conversions(client, response, lossy)
     if not target.printed_json(client):
         _print(response)
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED
@@ -93,7 +96,7 @@ def _print(plan: DowngradePlan) -> None:
 
 
 @command("downgrade start", responds="start_downgrade")
-async def start(
+async def start(  # noqa: PLR0913 - they are its options
     version: _Version,
     /,
     *,
@@ -103,6 +106,7 @@ async def start(
         bool, flag("Like --wait, but also wait until the queued jobs of newer versions have ended.")
     ] = False,
     convert_back: ConvertBack = False,
+    lossy: Lossy = (),
     by: By = None,
     target: Target = DEFAULT,
 ) -> int:
@@ -115,8 +119,8 @@ async def start(
 
     With --convert-back, the running nodes then convert the records to the older formats. The older
     release serves only afterwards, so add --wait before you deploy it. Until then, `peerupgrade
-    release` aborts the downgrade. The command first tries records for up to ten seconds, and
-    names the fields that were really lost once it has waited.
+    release` aborts the downgrade. The command first tries records for up to ten seconds, and is
+    refused if one would lose a field that is not named as lossy. Any later such record is parked.
 
     The command warns of the open jobs of newer versions that a `Backlog` has recorded. With
     --wait-for-jobs, it waits until they have ended, so keep the newer workers running. If the lower
@@ -135,8 +139,6 @@ async def start(
     """
     chosen = choose(target)
     client = chosen.client
-    if wait_for_jobs:
-        await open_jobs.check_can_wait(client, version)
     wait = wait or wait_for_jobs
     cluster = await client.cluster()
     if await has_requested(client, cluster, version):
@@ -152,14 +154,15 @@ async def start(
             await client.cluster()  # --json prints the latest response
             target.print_outcome(client, failure)
             return ExitCode.NOT_SETTLED
-        if convert_back and not target.as_json:
-            untried = await previews.plan_downgrade(client, version=version, convert_back=True)
-            _print_conversions(
-                await previews.try_back_conversions(client, untried, previews.BRIEF_S)
-            )
+        if convert_back and not (target.as_json or await _passes_trial(client, version, lossy)):
+            return ExitCode.NOT_SETTLED
         await open_jobs.warn_of_harm(client, version, convert_back=convert_back)
         requested = await client.start_downgrade(
-            version=version, by=author(by), reason=reason, convert_back=convert_back
+            version=version,
+            by=author(by),
+            reason=reason,
+            convert_back=convert_back,
+            **previews.lossy_argument(lossy),
         )
     temporary_master = chosen.visitor.temporary_master() if chosen.visitor is not None else None
     if not wait and temporary_master is None:
@@ -182,6 +185,15 @@ async def start(
     return ExitCode.NOT_SETTLED
 
 
+async def _passes_trial(client: Client, version: str, lossy: Sequence[str]) -> bool:
+    """Try converting records back, and print the result. Return False if that finds a loss."""
+    untried = await previews.plan_downgrade(client, version=version, convert_back=True)
+    tried = await previews.try_back_conversions(client, untried, lossy, previews.BRIEF_S)
+    passes = tried.obstacles == untried.obstacles  # the request itself is refused for those
+    (_print_conversions if passes else _print)(tried)
+    return passes
+
+
 async def has_requested(client: Client, cluster: Cluster, version: str) -> bool:
     """True if this very downgrade awaits the master's decision."""
     asked = cluster.downgrade if cluster.live is not False else None
@@ -200,11 +212,10 @@ async def has_gone_back(client: Client, cluster: Cluster, version: str) -> bool:
     if may_rise or not cluster.downgrades:
         return False
     # The cluster may have risen to this version after a downgrade, which only its history shows.
-    with suppress(ConfigError):  # an older node refuses a long page
-        for count in _HISTORY_PAGES:
-            for entry in (await client.history(count=count)).entries:
-                if entry.before != entry.after:
-                    return entry.kind == DecisionKind.LOWERED
+    for count in _HISTORY_PAGES:
+        for entry in (await client.history(count=count)).entries:
+            if entry.before != entry.after:
+                return entry.kind == DecisionKind.LOWERED
     return False
 
 
@@ -228,7 +239,6 @@ async def _repeat(
     told = await open_jobs.warn(client, cluster.acting or "")
     target.print_outcome(client, message)
     if wait:
-        await previews.print_losses(client)
         await print_problems(client, told)
     return ExitCode.OK
 
@@ -251,16 +261,7 @@ async def _finish(
 
 
 async def conversion_failure(client: Client, version: str) -> str:
-    """Wait while records are converted back, and return why that has not succeeded, or "".
-
-    Either way, this prints the fields that were lost.
-    """
-    failure = await _wait_for_conversion(client, version)
-    await previews.print_losses(client)
-    return failure
-
-
-async def _wait_for_conversion(client: Client, version: str) -> str:
+    """Wait while records are converted back, and return why that has not succeeded, or ""."""
     cluster = await client.cluster()
     shown_s = time.monotonic()
     while cluster.converting_back_from or cluster.live is False or cluster.verified is False:

@@ -53,14 +53,14 @@ async def hold(
     for_s = None if for_ is None else for_.total_seconds()
     owner, before = author(by), await client.cluster()
     cluster = await client.hold(by=owner, reason=reason, for_s=for_s)
-    own = next(reversed(cluster.all_holds), None)  # the newest
+    own = next(reversed(cluster.holds), None)  # the newest
     end = moment(own.until) if own is not None and own.until else "it is released"
     target.print_outcome(
         client, f"the acting version is held at {plain(cluster.acting)} until {end}"
     )
     # A renewal is no news, but a hold for another reason may be a colleague's under the same name.
-    _print_ended([one for one in before.all_holds if not _is_renewed(one, own)], cluster)
-    _print_remaining(target, [one for one in cluster.all_holds if one != own])
+    _print_ended([one for one in before.holds if not _is_renewed(one, own)], cluster)
+    _print_remaining(target, [one for one in cluster.holds if one != own])
 
 
 @command("release", responds="release")
@@ -84,11 +84,11 @@ async def release(
     client, caller = connect(target), author(by)
     before = await client.cluster()
     cluster = await client.release(by=caller, reason=reason, owner=owner)
-    is_idle = cluster.holds is not None and cluster.all_holds == before.all_holds != ()
+    is_idle = cluster.holds == before.holds != ()
     nothing = f"the hold of {plain(owner or caller)} has ended already, so nothing is released"
     target.print_outcome(client, nothing if is_idle else "the hold is released")
-    _print_ended(before.all_holds, cluster)
-    _print_remaining(target, cluster.all_holds)
+    _print_ended(before.holds, cluster)
+    _print_remaining(target, cluster.holds)
 
 
 def _is_renewed(earlier: Hold, own: Hold | None) -> bool:
@@ -98,7 +98,7 @@ def _is_renewed(earlier: Hold, own: Hold | None) -> bool:
 def _print_ended(earlier: Iterable[Hold], cluster: ClusterRecord) -> None:
     """Say which of the earlier holds a command has ended."""
     for hold in earlier:
-        if hold not in cluster.all_holds:
+        if hold not in cluster.holds:
             print_message(f"this has ended the hold of {_described(hold)}")
 
 

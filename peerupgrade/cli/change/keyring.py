@@ -20,7 +20,6 @@ from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import Output
 from peerupgrade.cli.outputs import ChangedKeys, KeyList, KnownKey
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
-from peerupgrade.errors import ConfigError
 
 _KEY_BYTES_MAX = 1024
 
@@ -133,12 +132,7 @@ def remove(key: _Name, /, *, place: KeyringOptions) -> None:
 def _read_key() -> Key:
     if sys.stdin.isatty():
         return Key.from_text(getpass("key: "))
-    try:
-        return Key.from_text(decode(sys.stdin.buffer.read(_KEY_BYTES_MAX)))
-    except UnicodeDecodeError:
-        raise ConfigError(
-            "the standard input is not text", hint="give the output of: peerupgrade keygen"
-        ) from None
+    return Key.from_text(decode(sys.stdin.buffer.read(_KEY_BYTES_MAX), "the standard input"))
 
 
 def _report(place: KeyringOptions, keyring: Keyring, key: Key, message: str) -> None:

@@ -18,26 +18,20 @@ from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.options.versions import is_same_version
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.errors import (
-    ConfigError,
-    NotFoundError,
-    PeerUpgradeError,
-    RefusedError,
-    UnavailableError,
-)
+from peerupgrade.errors import PeerUpgradeError, RefusedError, UnavailableError
 
 _COUNT_S = 1.0  # each count reads the whole backlog
 
 
 def warnings_in(plan: DowngradePlan) -> list[str]:
     """Return a line for each backlog that has newer jobs."""
-    return [f"warning: {plain(one.warning)}" for one in plan.open_jobs or ()]
+    return [f"warning: {plain(one.warning)}" for one in plan.open_jobs]
 
 
 async def warn(client: Client, version: str) -> str:
     """Print the warnings about jobs that are newer than `version`, and return their text."""
     received, lines = client.received, ["warning: the node has not counted the open jobs"]
-    with suppress(NotFoundError, UnavailableError):  # the downgrade has succeeded all the same
+    with suppress(UnavailableError):  # the downgrade has succeeded all the same
         lines = warnings_in(await client.plan_downgrade(version=version))
     client.received = received  # --json prints it
     for line in lines:
@@ -45,20 +39,11 @@ async def warn(client: Client, version: str) -> str:
     return " ".join(lines)
 
 
-async def check_can_wait(client: Client, version: str) -> None:
-    """Raise `ConfigError` if the node cannot count jobs, so that a wait would prove nothing."""
-    if (await client.plan_downgrade(version=version)).open_jobs is None:
-        raise ConfigError(
-            "the node runs an older peerupgrade, which does not count jobs; nothing was changed",
-            hint="give --store instead of the node's address, or leave out --wait-for-jobs",
-        )
-
-
 async def warn_of_harm(client: Client, version: str, *, convert_back: bool) -> None:
     """Name the open jobs that the downgrade is about to put at risk."""
     with suppress(PeerUpgradeError):  # a warning must not stand in the way of a rollback
         plan = await client.plan_downgrade(version=version, convert_back=convert_back, sample=0)
-        for one in (plan.open_jobs or ()) if plan.ok else ():
+        for one in plan.open_jobs if plan.ok else ():
             if one.risk:
                 print_message(
                     f"warning: {plain(one.evidence)}. Even on newer ones, {plain(one.risk)}"
@@ -81,8 +66,8 @@ async def early_wait_failure(client: Client, version: str, *, convert_back: bool
         raise RefusedError(evidence, hint=plan.obstacles[0].remedy)
     awaited: set[str] | None = None
     shown = ""
-    while not (failure := _without_workers(plan.open_jobs or ())):
-        at_risk = [one for one in plan.open_jobs or () if one.risk]
+    while not (failure := _without_workers(plan.open_jobs)):
+        at_risk = [one for one in plan.open_jobs if one.risk]
         still_open = {key for one in at_risk for key in one.keys}
         text = "a backlog is too long to be read to its end"
         if all(one.is_complete for one in at_risk):
@@ -123,8 +108,8 @@ async def wait_failure(client: Client, version: str) -> str:
                 return f"the cluster acts at {plain(cluster.acting)} now; do not deploy {version}"
             with suppress(UnavailableError):  # the store has stopped answering just now
                 backlogs = (await client.plan_downgrade(version=version)).open_jobs
-                failure = _without_workers(backlogs or ())
-                if failure or backlogs == ():
+                failure = _without_workers(backlogs)
+                if failure or not backlogs:
                     await client.cluster()  # --json prints the latest response
                     if failure:
                         return f"the cluster acts at {version}, but {failure}"
@@ -134,8 +119,8 @@ async def wait_failure(client: Client, version: str) -> str:
                     )
                     return ""
                 # The remedies are told once, and the numbers whenever they change.
-                counts = [one.evidence for one in backlogs or ()]
-                told = counts if shown else [one.warning for one in backlogs or ()]
+                counts = [one.evidence for one in backlogs]
+                told = counts if shown else [one.warning for one in backlogs]
                 for text in told if counts != shown else ():
                     print_message(f"waiting: {plain(text)}")
                 shown = counts

@@ -30,7 +30,7 @@ async def ask_for_plan(
         lowest_supported=lowest_supported,
         skip=skip,
         sample=sample,
-        strategy=chosen.given() or None,  # older nodes only know options that are used
+        strategy=chosen.given() or None,
     )
     if asked.visitor is not None:
         plan = replace(plan, warnings=(*plan.warnings, *_without_node(plan)))

@@ -3,21 +3,19 @@
 Theory of operation: a node answers each request after a few seconds, with the result for the
 records that it has tried, and a cursor for the next request. The command adds the results up. So
 the size of a collection meets no timeout, no node keeps any state, and an interrupted command
-leaves no work behind. Older nodes cannot continue, so their sample is all that there is.
+leaves no work behind.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
 from typing import Annotated, Any, NamedTuple
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
 from msgspec.structs import replace
 
-from peerupgrade.api import old_names
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.conversion import (
     BackConversion,
@@ -26,14 +24,16 @@ from peerupgrade.api.structs.conversion import (
     RehearsalPart,
 )
 from peerupgrade.api.structs.requests import SAMPLE_MAX
-from peerupgrade.api.structs.upgrade import DowngradePlan
+from peerupgrade.api.structs.upgrade import DowngradePlan, Obstacle
+from peerupgrade.base.wording.foreign_text import to_json
+from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.core.data.lost_fields import add_names, loss_text
+from peerupgrade.core.data.field_names import add_names, as_lossy, without_lossy
 from peerupgrade.core.data.rehearsal import FAILURES_MAX
-from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.errors import NotFoundError, PeerUpgradeError
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.errors import ConfigError, PeerUpgradeError
 
 Sample = Annotated[
     int | None,
@@ -43,7 +43,6 @@ Sample = Annotated[
     ),
 ]
 BRIEF_S = 10.0  # for the commands that go back, because an incident cannot wait
-_HISTORY_ENTRIES = 100
 _REPLY_S = 0.5  # of a time limit, this much is left for the answer to arrive
 
 
@@ -59,31 +58,69 @@ async def rehearse_all(client: Client, version: str, sampled: Rehearsal) -> Rehe
     collections, received = [], client.received
     for sample in sampled.collections:
         whole = None
-        if left_out_of(sample):
+        if sample.left_out != 0:
             whole, _ = await _try_all(client, version, sample.name, None)
         is_better = whole is not None and (whole.sampled or 0) >= (sample.sampled or 0)
         collections.append(whole if whole is not None and is_better else sample)
     is_ok = sampled.ok and not any(one.failed for one in collections)
     response = Rehearsal(ok=is_ok, collections=tuple(collections))
-    client.received = received if response == sampled else old_names.encode(response)
+    client.received = received if response == sampled else to_json(response)
     return response
 
 
 async def plan_downgrade(client: Client, sample: int | None = None, **asked: Any) -> DowngradePlan:
-    """Return the plan of a downgrade. Without a `sample`, `try_back_conversions` tries its records.
-
-    An older node always tries a sample of its own size.
-    """
-    if asked["convert_back"]:
-        with suppress(NotFoundError):
-            return await client.plan_downgrade(**asked, sample=sample or 0)
-    return await client.plan_downgrade(**asked)
+    """Return a downgrade's plan. Without a `sample`, `try_back_conversions` tries its records."""
+    return await client.plan_downgrade(**asked, sample=sample or 0)
 
 
 async def try_back_conversions(
-    client: Client, plan: DowngradePlan, within_s: float | None = None
+    client: Client, plan: DowngradePlan, lossy: Sequence[str], within_s: float | None = None
 ) -> DowngradePlan:
-    """Return the plan with a trial of all its records, or of those that `within_s` allows."""
+    """Return the plan with a trial of all its records, or of those that `within_s` allows.
+
+    A loss that the values of the option `lossy` do not accept becomes an obstacle.
+    """
+    accepted = lossy_by_collection(lossy)
+    tried = await _with_trials(client, plan, within_s)
+    found = (_loss_obstacle(one, accepted.get(one.name, ())) for one in tried.conversions)
+    if obstacles := tuple(filter(None, found)):
+        tried = replace(tried, ok=False, obstacles=(*tried.obstacles, *obstacles))
+    if tried != plan:
+        client.received = to_json(tried)
+    return tried
+
+
+def lossy_by_collection(lossy: Sequence[str]) -> dict[str, tuple[str, ...]]:
+    """Group the values of the option `--lossy` by their collections."""
+    grouped: dict[str, tuple[str, ...]] = {}
+    for text in lossy:
+        collection, _, name = text.partition(":")
+        if not (collection and name):
+            hint = "name the collection and the field, as in --lossy orders:coupon"
+            raise ConfigError(f"--lossy is {text!r}", hint=hint)
+        grouped[collection] = (*grouped.get(collection, ()), name)
+    return grouped
+
+
+def lossy_argument(lossy: Sequence[str]) -> dict[str, Any]:
+    """Return the argument for `start_downgrade`; none without a loss, so any node can take it."""
+    return {"lossy": lossy_by_collection(lossy)} if lossy else {}
+
+
+def _loss_obstacle(one: BackConversion, accepted: tuple[str, ...]) -> Obstacle | None:
+    if not (lost := without_lossy(one.lost, accepted)):
+        return None
+    options = " ".join(f"--lossy {shell_word(f'{one.name}:{name}')}" for name in as_lossy(lost))
+    return Obstacle(
+        rule=Rule.LOSSY_CONVERSION,
+        evidence=f"records of {one.name} would lose or change {', '.join(lost)}",
+        remedy=f"deploy a corrected release instead; or, to give that up for good, add {options}",
+    )
+
+
+async def _with_trials(
+    client: Client, plan: DowngradePlan, within_s: float | None
+) -> DowngradePlan:
     untried = [one for one in plan.conversions if one.format and not (one.sampled or one.no_sample)]
     if not untried:
         return plan
@@ -96,9 +133,7 @@ async def try_back_conversions(
             share_s = (ends_s - _REPLY_S - clock()) / (len(untried) - done)
             limit = _Limit(clock() + share_s, ends_s)
         tried[one.name] = _with_trial(one, *await _try_all(client, plan.version, one.name, limit))
-    plan = replace(plan, conversions=tuple(tried.get(one.name, one) for one in plan.conversions))
-    client.received = old_names.encode(plan)
-    return plan
+    return replace(plan, conversions=tuple(tried.get(one.name, one) for one in plan.conversions))
 
 
 def _with_trial(one: BackConversion, trial: CollectionRehearsal | None, why: str) -> BackConversion:
@@ -163,17 +198,9 @@ def _added(total: CollectionRehearsal | None, part: RehearsalPart) -> Collection
     )
 
 
-def left_out_of(tried: CollectionRehearsal | BackConversion) -> int:
-    """Return the number of records that a trial has not seen. An older node does not name it."""
-    if tried.left_out is not None:
-        return tried.left_out
-    due = tried.records if isinstance(tried, BackConversion) else tried.to_convert
-    return max(0, (due or 0) - (tried.sampled or 0))
-
-
 def trial_lines(one: BackConversion, version: str) -> Iterator[str]:
     """Yield what the trial of a conversion back has found, and what it has not seen."""
-    left_out, lost = left_out_of(one), ", ".join(map(plain, one.lost))
+    left_out, lost = one.left_out, ", ".join(map(plain, one.lost))
     if left_out and not one.sampled:
         why = plain(one.no_sample)
         yield f"it is not known what they lose, because all {left_out} were left out: {why}"
@@ -188,30 +215,6 @@ def trial_lines(one: BackConversion, version: str) -> Iterator[str]:
         yield f"{parked} would be parked, such as {plain(failure.key)}: {plain(failure.error)}"
     if left_out:
         records = counted(left_out, "record")
-        yield f"{tried} has left out {records}, which may lose fields or be parked"
+        yield f"{tried} has left out {records}, which are parked if they fail or lose more"
         command = f"peerupgrade downgrade plan {version} --convert-back"
-        yield f"nodes with a peerupgrade newer than 0.5.0 try all of them for: {command}"
-
-
-async def print_losses(client: Client) -> None:
-    """Print what the latest conversion back has lost. `client.received` stays, for --json."""
-    received = client.received
-    try:
-        for text in await _losses(client):
-            print_message(f"converting back, {text}")
-    except PeerUpgradeError:  # a rollback restarts the node that was asked
-        print_message("peerupgrade history names any fields that the conversion has lost")
-    client.received = received
-
-
-async def _losses(client: Client) -> list[str]:
-    collections = (await client.cluster()).collections or ()
-    texts = {one.name: loss_text(one.lost, one.uncounted) for one in collections}
-    if any(texts.values()):
-        return [f"{name}: {text}" for name, text in texts.items() if text]
-    # The release that has returned may contain an older peerupgrade, which knows no such counters.
-    for entry in (await client.history(count=_HISTORY_ENTRIES)).entries or ():
-        if entry.kind in (DecisionKind.CONVERTED_BACK, DecisionKind.LOWERED):
-            is_end = entry.kind == DecisionKind.CONVERTED_BACK
-            return [entry.inputs] if is_end and entry.inputs else []
-    return []
+        yield f"to try all of them: {command}"

@@ -32,7 +32,7 @@ from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.assessment.assess import Assessment
 from peerupgrade.core.assessment.outcome import is_outdated
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
-from peerupgrade.errors import ConfigError, ExitCode, RefusedError
+from peerupgrade.errors import ConfigError, ExitCode, UnavailableError
 
 
 @Parameter(name="*")
@@ -43,6 +43,7 @@ class RollbackScope(NodeScope):
     yes: Annotated[bool, flag("Do not ask for a confirmation.", name=("--yes", "-y"))] = False
     now: Annotated[bool, flag("End the running steps of the rollout that is aborted.")] = False
     convert_back: downgrade.ConvertBack = False
+    lossy: downgrade.Lossy = ()
 
 
 _EVERY_NODE = RollbackScope()
@@ -83,7 +84,7 @@ async def rollback(
     Records in a newer format forbid the rollback, unless you add --convert-back. The nodes then
     convert them back before the first one is taken down. Until they have, `peerupgrade upgrade
     abort` returns to the newer version. The command first tries records for up to ten seconds, and
-    with --wait it finally names the fields that were really lost.
+    is refused if one would lose a field that is not named as lossy. A later one is parked.
 
     If you name the version, and all members with a newer one are ephemeral, the command installs
     nothing. It lowers the acting version and holds it, so that your platform can deploy the older
@@ -107,44 +108,41 @@ async def rollback(
     client = node.client
     skip, strategy = await scope.left_out(client), chosen.given() or None
     before = await client.upgrade()
-    if not version:
-        await _check_not_rolled_back(client, before)
-    good = before.rollback_to or await _default_of_older_node(client, before, version)
-    is_named, version = bool(version), version or good
-    now = scope.now and before.rollback_to is not None  # an older node would refuse the field
-    asked: dict[str, Any] = {"version": version, "skip": skip, "strategy": strategy, "now": now}
-    asked["convert_back"] = scope.convert_back
+    is_named, version = bool(version), version or await _default_version(client, before)
+    asked: dict[str, Any] = {"version": version, "skip": skip, "strategy": strategy}
+    asked |= {"now": scope.now, "convert_back": scope.convert_back}
     plan = await previews.plan_downgrade(client, **asked, install=True)
     if is_named and await rollback_containers.is_repeated(client, plan):
         return await rollback_containers.follow(node, control, version)
     if is_named and plan.lowers and rollback_containers.has_newer_containers(plan):
         return await _roll_back_containers(node, before, version, scope, control)
     running = before.rollout
-    # Older nodes, and tokens with the scope `operate`, allow this only as an abort.
-    is_abort = running is not None and running.kind.can_be_rolled_back and not running.rollback
-    is_abort = is_abort and version == good and not (skip or strategy)
-    if running and is_abort and before.rollback_to is None:
-        plan = DowngradePlan(ok=True, version=version, gives_up=running.version)
     if plan.repeats is not None and control.waits:
         goal = Goal(plan.repeats.id, plan.repeats.rollback, for_any_cause=True)
         message = f"the rollback to {version} has begun already"
-        return await _finish(control, client, version, message, goal, scope)
+        return await _finish(control, client, version, message, goal)
     if plan.obstacles:
         code = await control.attach(client, plan.obstacles[0].rule, version, skip)
         if code is not None:
             return code
-    plan = await _with_trial(client, plan, control)
+    plan = await _with_trial(client, plan, scope, control)
     _print_preview(plan, _steps(plan), await assess_beside(client, before), scope, control)
     if (code := _declined(plan, scope, control)) is not None:
         return code
     by, message = author(control.by), f"the rollback to {version} started"
     try:
         requested = await client.start_downgrade(
-            **asked, install=True, by=by, reason=control.reason
+            **asked,
+            **previews.lossy_argument(scope.lossy),
+            install=True,
+            by=by,
+            reason=control.reason,
         )
-    except (ConfigError, RefusedError) as error:
-        is_final = before.rollback_to and isinstance(error, RefusedError)
-        if is_final or not (is_abort and plan.gives_up):
+    except ConfigError:
+        # A token with the scope `operate` may roll back a running upgrade, but only as an abort.
+        is_abort = running is not None and running.kind.can_be_rolled_back and not running.rollback
+        is_default = version == before.rollback_to and not (skip or strategy)
+        if not (is_abort and is_default and plan.gives_up):
             raise
         upgrade = await client.abort_upgrade(
             by=by, reason=control.reason, rollback=True, now=scope.now
@@ -158,7 +156,7 @@ async def rollback(
     # A rollback keeps the id of its rollout, whereas a downgrade gets a new one.
     earlier = [rollout.id for rollout in (running, before.last_rollout) if rollout is not None]
     goal = Goal(requested.rollout_id, requested.rollout_id in earlier, for_any_cause=True)
-    return await _finish(control, client, version, message, goal, scope)
+    return await _finish(control, client, version, message, goal)
 
 
 async def _roll_back_containers(
@@ -167,19 +165,23 @@ async def _roll_back_containers(
     """Show what lowering only the acting version would do, and do it."""
     client, convert_back = node.client, scope.convert_back
     plan = await previews.plan_downgrade(client, version=version, convert_back=convert_back)
-    plan = await _with_trial(client, plan, control)
+    plan = await _with_trial(client, plan, scope, control)
     steps = rollback_containers.preview_lines(plan)
     _print_preview(plan, steps, await assess_beside(client, before), scope, control)
     if (code := _declined(plan, scope, control)) is not None:
         return code
-    return await rollback_containers.lower(node, control, version, convert_back=convert_back)
+    return await rollback_containers.lower(
+        node, control, version, scope.lossy, convert_back=convert_back
+    )
 
 
-async def _with_trial(client: Client, plan: DowngradePlan, control: Control) -> DowngradePlan:
+async def _with_trial(
+    client: Client, plan: DowngradePlan, scope: RollbackScope, control: Control
+) -> DowngradePlan:
     """Try the records for a few seconds, unless --json leaves no place to show the result."""
     if control.as_json:
         return plan
-    return await previews.try_back_conversions(client, plan, previews.BRIEF_S)
+    return await previews.try_back_conversions(client, plan, scope.lossy, previews.BRIEF_S)
 
 
 def _declined(plan: DowngradePlan, scope: RollbackScope, control: Control) -> int | None:
@@ -190,6 +192,19 @@ def _declined(plan: DowngradePlan, scope: RollbackScope, control: Control) -> in
         print_message("nothing was changed")
         return ExitCode.OK
     return None
+
+
+async def _default_version(client: Client, upgrade: Upgrade) -> str:
+    """Return the version to go back to if the operator has named none."""
+    await _check_not_rolled_back(client, upgrade)
+    if upgrade.rollback_to is not None:
+        return upgrade.rollback_to
+    if upgrade.live is False:
+        raise UnavailableError("the version to go back to is not known", hint=upgrade.note)
+    raise ConfigError(
+        f"the cluster knows no version before {upgrade.acting}",
+        hint="name one: peerupgrade rollback VERSION",
+    )
 
 
 async def _check_not_rolled_back(client: Client, upgrade: Upgrade) -> None:
@@ -232,46 +247,15 @@ async def _is_lowered(node: ChosenNode, plan: DowngradePlan, downgrades: int) ->
         return is_lowered
 
 
-async def _finish(
-    control: Control, client: Client, version: str, message: str, goal: Goal, scope: RollbackScope
-) -> int:
+async def _finish(control: Control, client: Client, version: str, message: str, goal: Goal) -> int:
     """Print the result or follow the rollout, unless the cluster has no members to wait for."""
     is_empty = not (await client.members()).members
     is_done = is_empty and (await client.cluster()).acting == version
     upgrade = await client.upgrade()  # last, because --json prints the latest response
     if not is_done or is_outdated(seen_in(upgrade)):
-        code = await control.finish(client, upgrade, message, goal)
-    else:
-        control.print_outcome(client, f"the cluster acts at {version}; start its nodes now")
-        code = ExitCode.OK
-    if scope.convert_back and (control.waits or is_done):
-        await previews.print_losses(client)
-    return code
-
-
-async def _default_of_older_node(client: Client, upgrade: Upgrade, version: str) -> str:
-    """Return the version to go back to, as far as it is certain without `rollback_to`; or "".
-
-    Raises:
-        ConfigError: It is not, and the operator has named no `version` either.
-    """
-    cluster, rollout = await client.cluster(), upgrade.rollout
-    begun, last, default = cluster.upgrade, cluster.last_upgrade, ""
-    if rollout is not None and rollout.kind.can_be_rolled_back:
-        # If an upgrade was unfinished before, the last good release may be a newer one.
-        is_only = begun is None or (begun.started_at_ms or 0) >= (rollout.started_at_ms or 0)
-        if is_only and rollout.version != cluster.acting:
-            default = cluster.acting or ""
-    elif begun is not None:
-        default = begun.before
-    elif last is not None and last.version == cluster.acting:
-        default = last.before
-    if not (default or version):
-        raise ConfigError(
-            f"the cluster knows no version before {cluster.acting}",
-            hint="name one: peerupgrade rollback VERSION",
-        )
-    return default
+        return await control.finish(client, upgrade, message, goal)
+    control.print_outcome(client, f"the cluster acts at {version}; start its nodes now")
+    return ExitCode.OK
 
 
 def _print_preview(

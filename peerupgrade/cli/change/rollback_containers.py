@@ -9,12 +9,13 @@ members, and know how to lower the version, so the choice is made here.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import nullcontext
 
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.cli.change import downgrade, open_jobs
+from peerupgrade.cli.change.previews import lossy_argument
 from peerupgrade.cli.change.upgrade import Control
 from peerupgrade.cli.options.common import author
 from peerupgrade.cli.options.target import ChosenNode, next_poll
@@ -52,10 +53,16 @@ def preview_lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
         yield "then", f"you deploy {version} with the platform that runs the containers"
 
 
-async def lower(node: ChosenNode, control: Control, version: str, *, convert_back: bool) -> int:
+async def lower(
+    node: ChosenNode, control: Control, version: str, lossy: Sequence[str], *, convert_back: bool
+) -> int:
     """Lower the acting version, and return the exit code."""
     await node.client.start_downgrade(
-        version=version, by=author(control.by), reason=control.reason, convert_back=convert_back
+        version=version,
+        by=author(control.by),
+        reason=control.reason,
+        convert_back=convert_back,
+        **lossy_argument(lossy),
     )
     return await follow(node, control, version)
 
@@ -115,4 +122,4 @@ async def _next_steps(client: Client, version: str) -> list[str]:
         "a hold remains, so that the newer behaviour does not return; once the faulty code runs"
         " nowhere, end it with peerupgrade release"
     )
-    return [state, *open_jobs.warnings_in(plan), deploy, *([hold] if cluster.all_holds else [])]
+    return [state, *open_jobs.warnings_in(plan), deploy, *([hold] if cluster.holds else [])]

@@ -2,25 +2,27 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+import time
+from typing import Annotated, Any, Literal
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.api.client import Client
+from peerupgrade.base.wording.quoting import shell_arguments
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
-from peerupgrade.cli.options.versions import is_newer
 from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.descriptions import progress_text, repartition_text
 from peerupgrade.cli.terminal.show import has_terminal, is_confirmed, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.core.data.lost_fields import loss_text
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
-from peerupgrade.errors import NotFoundError, RefusedError, UnavailableError
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.errors import ExitCode, NotFoundError, RefusedError, UnavailableError
 
+_STANDSTILL_S = 5.0
 _Collection = Annotated[str, Parameter(help="Name of the collection.")]
 _Key = Annotated[str, option("Key of one record.", "all parked records")]
 _Version = Annotated[str, Parameter(help="Version of the migration.")]
@@ -48,9 +50,6 @@ async def show(*, target: Target = DEFAULT) -> None:
         )
     else:
         print("no shared data")
-    for collection in cluster.collections or ():
-        if lost := loss_text(collection.lost, collection.uncounted):
-            print(plain(f"the last conversion back of {collection.name}: {lost}"))
     if cluster.repartition is not None:
         print(repartition_text(cluster.repartition))
 
@@ -89,35 +88,45 @@ async def retry(
     key: _Key = "",
     *,
     skipped: Annotated[bool, flag("Bring back skipped records instead.")] = False,
+    lossy: Annotated[
+        tuple[str, ...], option("Field that records may lose; repeat it for several.")
+    ] = (),
     by: By = None,
     target: Target = DEFAULT,
-) -> None:
+) -> int:
     """Convert parked records again, for example after the codec was fixed.
 
     A record of shared data is parked if its conversion to a new format has failed. The codec is the
     function of your program that converts it.
 
-    With --skipped, it undoes `data skip`. A record stays skipped if its key exists again, or if no
-    member reads its format. The command is refused if that leaves nothing to bring back.
+    A record is also parked if it would lose a field. With --lossy, every record of the collection
+    may lose that field, for good, until the acting version changes again.
+
+    With --skipped, it undoes `data skip`, and waits until the records are converted. A record stays
+    skipped if its key exists again, or if no member reads its format. The command is refused if
+    that leaves nothing to bring back, and exits with 5 if a record is parked again.
 
     Examples:
         peerupgrade data retry notes
+        peerupgrade data retry notes --lossy fax
         peerupgrade data retry notes --skipped
     """
+    client = connect(target)
+    asked: dict[str, Any] = {"collection": collection, "key": key, "by": author(by)}
+    asked |= {"lossy": lossy} if lossy else {}
     if skipped:
-        await _restore(connect(target), collection, key, author(by), target)
-    else:
-        await _resolve(connect(target), collection, key, "retry", author(by), target)
+        await _restore(client, asked, target)
+        return await _await_conversion(client, collection)
+    await _resolve(client, "retry", asked, target)
+    return ExitCode.OK
 
 
-async def _restore(client: Client, collection: str, key: str, by: str, target: Target) -> None:
-    done = await client.resolve_parked(
-        collection=collection, key=key, action="retry", skipped=True, by=by
-    )
+async def _restore(client: Client, asked: dict[str, Any], target: Target) -> None:
+    done = await client.resolve_parked(**asked, action="retry", skipped=True)
     reasons, hint = [], ""
     if done.replaced:
         reasons.append(f"{counted(done.replaced, 'record')} whose key exists again")
-        hint = "to get a skipped record back, first delete its successor in your program"
+        hint = "data inspect --skipped shows such a value, and data delete --skipped deletes it"
     if done.unreadable:
         records = counted(done.unreadable, "record")
         reasons.append(f"{records} in a format that no member reads at the acting version")
@@ -128,19 +137,35 @@ async def _restore(client: Client, collection: str, key: str, by: str, target: T
     target.print_outcome(client, f"brought back {counted(done.count, 'skipped record')}")
     if reasons:
         print_message(f"{left}; {hint}")
-    await _warn_of_newer_formats(client, collection)
 
 
-async def _warn_of_newer_formats(client: Client, collection: str) -> None:
-    """Warn if records have returned after a rollback, so that the older release does not wait."""
-    cluster = await client.cluster()
-    stored = [one.records_by_format for one in cluster.collections or () if one.name == collection]
-    for format_ in stored[0] if stored and not cluster.converting_back_from else ():
-        if cluster.acting and await is_newer(client, format_, cluster.acting):
+async def _await_conversion(client: Client, collection: str) -> int:
+    """Wait for the conversion of restored records, and return the exit code.
+
+    Until then, a release without their format could not be deployed.
+    """
+    left, moved_s = -1, time.monotonic()
+    while True:
+        cluster = await client.cluster()
+        one = next((one for one in cluster.collections or () if one.name == collection), None)
+        if one is None or not (one.to_convert or one.parked) or one.format is None:
+            return ExitCode.OK
+        if not one.to_convert:
             print_message(
-                f"warning: {cluster.acting} cannot read format {format_} until those records are"
-                " converted back, so keep a node of the newer release running; see peerupgrade why"
+                f"{counted(one.parked, 'record')} cannot be converted to format"
+                f" {plain(one.format)}; see peerupgrade why, or use data skip again"
             )
+            return ExitCode.NOT_SETTLED
+        if one.to_convert != left:
+            left, moved_s = one.to_convert, time.monotonic()
+            print_message(f"{counted(left, 'record')} to convert to format {plain(one.format)}")
+        elif time.monotonic() > moved_s + _STANDSTILL_S:
+            print_message(
+                "no node converts them now. Keep one running that has their format, until"
+                " peerupgrade data show has none left to convert"
+            )
+            return ExitCode.OK
+        await next_poll()
 
 
 @command("data skip", responds="resolve_parked")
@@ -151,12 +176,14 @@ async def skip(
 
     A record of shared data is parked if its conversion to a new format has failed. Skipped records
     are kept in the store, and `peerupgrade data retry --skipped` brings them back. The store keeps
-    one skipped value for each key, so skipping a key again overwrites the earlier value.
+    one skipped value for each key, so a second record with that key stays parked. If your
+    program deletes the key, the skipped value is deleted, too.
 
     Examples:
         peerupgrade data skip notes monday
     """
-    await _resolve(connect(target), collection, key, "skip", author(by), target)
+    asked = {"collection": collection, "key": key, "by": author(by)}
+    await _resolve(connect(target), "skip", asked, target)
 
 
 @command("data inspect", responds="parked_record")
@@ -165,6 +192,7 @@ async def inspect(
     key: Annotated[str, Parameter(help="Key of the record, as `peerupgrade why` shows it.")],
     /,
     *,
+    skipped: Annotated[bool, flag("Show a skipped record instead.")] = False,
     target: Target = DEFAULT,
 ) -> None:
     """Show the stored value of a parked record, and why its conversion has failed.
@@ -173,9 +201,11 @@ async def inspect(
         peerupgrade data inspect notes monday
     """
     client = connect(target)
-    record = await client.parked_record(collection=collection, key=key)
+    asked: dict[str, Any] = {"skipped": True} if skipped else {}
+    record = await client.parked_record(collection=collection, key=key, **asked)
     if not target.printed_json(client):
-        print_message(f"its conversion from format {record.format} has failed: {record.error}")
+        failure = f"its conversion from format {record.format} has failed: {record.error}"
+        print_message(f"it was skipped in format {record.format}" if skipped else failure)
         print(plain(record.value))
 
 
@@ -184,6 +214,7 @@ async def delete(
     collection: _Collection,
     key: _Key = "",
     *,
+    skipped: Annotated[bool, flag("Delete skipped records instead.")] = False,
     yes: Annotated[bool, flag("Do not ask for a confirmation.", name=("--yes", "-y"))] = False,
     by: By = None,
     target: Target = DEFAULT,
@@ -203,14 +234,29 @@ async def delete(
     """
     client = connect(target)
     may_ask = has_terminal() and not (yes or target.as_json)
+    asked = {"collection": collection, "key": key, "by": author(by)}
+    if skipped:
+        await _delete_skipped(client, asked, target, may_ask=may_ask)
+        return
     if may_ask and not await _confirm_parked(client, collection, key):
         print_message("nothing was changed")
         return
     try:
-        await _resolve(client, collection, key, "delete", author(by), target)
+        await _resolve(client, "delete", asked, target)
     except NotFoundError:
         if key or not await _delete_orphaned(client, collection, author(by), target, yes=yes):
             raise
+
+
+async def _delete_skipped(
+    client: Client, asked: dict[str, Any], target: Target, *, may_ask: bool
+) -> None:
+    what = f"the skipped record {asked['key']!r}" if asked["key"] else "all skipped records"
+    if may_ask and not is_confirmed(f"Delete {what} of {asked['collection']!r} permanently?"):
+        print_message("nothing was changed")
+        return
+    done = await client.resolve_parked(**asked, action="delete", skipped=True)
+    target.print_outcome(client, f"deleted {counted(done.count or 0, 'skipped record')}")
 
 
 async def _confirm_parked(client: Client, collection: str, key: str) -> bool:
@@ -242,10 +288,7 @@ async def _delete_orphaned(
     client: Client, collection: str, by: str, target: Target, *, yes: bool
 ) -> bool:
     """Offer to delete the records that no member can read; return False if there are none."""
-    try:
-        orphaned = (await client.delete_orphaned(collection=collection, by=by)).left
-    except NotFoundError:  # an older node has no such endpoint
-        return False
+    orphaned = (await client.delete_orphaned(collection=collection, by=by)).left
     if not orphaned:
         return False
     for format_, count in orphaned.items():
@@ -278,7 +321,7 @@ async def skip_migration(
 
     Use it if its work is already done, or if the next release does that work. It cannot be
     undone: the migrations that follow it run, and the data version rises, which admits releases
-    that cannot read older data.
+    that cannot read older data. It also skips a `before` hook whose program is gone.
 
     Examples:
         peerupgrade data skip-migration 2.0 fill_column --reason "2.1 fills it"
@@ -330,22 +373,14 @@ async def repartition(
 
     Partitions are the parts into which the data is split, so that several servers can hold it.
     Writes wait for a moment when the move begins. The move cannot be cancelled, but you can give
-    another number afterwards. Skipped records are not moved, so first bring back those that you
-    need, with `peerupgrade data retry --skipped`. See `peerupgrade guide store`.
+    another number afterwards. It is refused while records are skipped, so first bring those back
+    or delete them. See `peerupgrade guide store`.
 
     Examples:
         peerupgrade data repartition 16 --wait
     """
     client = connect(target)
-    collections = (await client.cluster()).collections or ()
     record = await client.change_partitions(partitions=partitions, by=author(by), reason=reason)
-    for one in collections:
-        if one.skipped:
-            print_message(
-                f"warning: the move leaves {counted(one.skipped, 'skipped record')} of {one.name!r}"
-                " behind, out of the reach of data retry --skipped. The store keeps the values;"
-                " see peerupgrade guide store"
-            )
     shown = ""
     while wait and record.repartition is not None:
         text = repartition_text(record.repartition)
@@ -370,19 +405,21 @@ _RESOLVED = {"retry": "will be converted again", "skip": "are skipped", "delete"
 
 async def _resolve(
     client: Client,
-    collection: str,
-    key: str,
     action: Literal["retry", "skip", "delete"],
-    by: str,
+    asked: dict[str, Any],
     target: Target,
 ) -> None:
-    resolved = await client.resolve_parked(collection=collection, key=key, action=action, by=by)
+    collection, resolved = asked["collection"], await client.resolve_parked(**asked, action=action)
+    if resolved.replaced:
+        which = shell_arguments(collection, asked["key"] or "KEY")
+        raise RefusedError(
+            f"skipped {counted(resolved.count or 0, 'record')}, but left {resolved.replaced}"
+            " parked: an earlier value is skipped under the same key, and would be overwritten",
+            rule=Rule.SKIPPED_RECORDS,
+            hint=f"save that value with peerupgrade data inspect --skipped {which}, delete it with"
+            f" peerupgrade data delete --skipped {which}, and repeat this command",
+        )
     target.print_outcome(client, f"{plain(resolved.count)} parked records {_RESOLVED[action]}")
     if resolved.keys:
         done = "skipped in" if action == "skip" else "deleted from"
         print_message(f"{done} {collection!r}: {', '.join(map(repr, resolved.keys))}")
-    if resolved.overwritten:
-        values = counted(resolved.overwritten, "earlier skipped value")
-        print_message(
-            f"warning: the store keeps one value for each of these keys, and has lost {values}"
-        )

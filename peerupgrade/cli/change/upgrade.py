@@ -17,7 +17,6 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.rollout_goal import Goal, goal_of, identified, is_doing_it, judge
 from peerupgrade.api.structs.upgrade import Rollout, Upgrade, UpgradePlan
 from peerupgrade.cli.change.each_node import send_for
-from peerupgrade.cli.change.named_abort import abort_named
 from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
 from peerupgrade.cli.change.queueing import Queue
 from peerupgrade.cli.change.rollout_screen import print_end, print_rollout
@@ -65,6 +64,7 @@ _Timeout = Annotated[
 ]
 _LAST_POLLS = 4
 _ON_REPETITION = (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO, Rule.EPHEMERAL)
+_NOTHING_TO_END = (Rule.NOTHING_TO_ABORT, Rule.NOTHING_TO_ROLL_BACK)
 _Now = Annotated[bool, flag("End the running step immediately instead of waiting for it.")]
 
 
@@ -269,6 +269,8 @@ async def start(
         peerupgrade upgrade start 2.0 --canary 1 --bake 1h --on-unhealthy all
     """
     queue = Queue(control, version, control.timeout) if scope.queue else None
+    if queue is None:  # the queue asks the same
+        await connect(control).upgrade()  # refuses a node whose rollout could not be followed
     while True:
         try:
             return await _start(version, chosen, scope, control, queue)
@@ -276,19 +278,9 @@ async def start(
             if refusal.rule != Rule.ROLLOUT_UNDER_WAY:
                 raise
             if queue is None:
-                raise await _with_owner(refusal, connect(control)) from None
+                hint = f"{refusal.hint}; to start after it, add --queue"
+                raise RefusedError(str(refusal.args[0]), rule=refusal.rule, hint=hint) from None
         await next_poll()  # another command has been quicker
-
-
-async def _with_owner(refusal: RefusedError, client: Client) -> RefusedError:
-    """Add --queue to a refusal, and the owner of the running rollout, which older nodes omit."""
-    message, running = str(refusal.args[0]), None
-    with suppress(PeerUpgradeError):
-        running = (await client.upgrade()).rollout
-    if running is not None and not message.endswith(f" {running.by}"):
-        message += f", started by {running.by}"
-    hint = f"{refusal.hint}; to start after it, add --queue"
-    return RefusedError(message, rule=refusal.rule, hint=hint)
 
 
 async def _start(
@@ -316,7 +308,7 @@ async def _start(
             reason=control.reason,
             lowest_supported=scope.lowest_supported,
             skip=skip,
-            strategy=chosen.given() or None,  # older nodes only know options that are used
+            strategy=chosen.given() or None,
             prepare_only=scope.prepare_only,
         )
     except RefusedError as refusal:
@@ -573,16 +565,20 @@ async def abort(
     if mine and version is None:
         raise ConfigError("--mine needs a version", hint="name it: upgrade abort VERSION --mine")
     client, by, reason = connect(control), author(control.by), control.reason
-    if version is None:
-        answer: Upgrade | str = await client.abort_upgrade(
-            by=by, reason=reason, rollback=rollback, now=now
+    try:
+        answer = await client.abort_upgrade(
+            version=version,
+            owner=by if mine else "",
+            by=by,
+            reason=reason,
+            rollback=rollback,
+            now=now,
         )
-    else:
-        answer = await abort_named(
-            client, version, by if mine else "", by=by, reason=reason, rollback=rollback, now=now
-        )
-    if isinstance(answer, str):
-        return await _abort_nothing(control, client, answer, version if rollback else None)
+    except RefusedError as refusal:
+        if version is None or refusal.rule not in _NOTHING_TO_END:
+            raise
+        why = str(refusal.args[0])
+        return await _abort_nothing(control, client, why, version if rollback else None)
     message = "the rollback started" if rollback else "the rollout is aborted"
     goal = Goal(goal_of(answer).rollout_id, rolls_back=rollback)
     return await control.finish(client, answer, message, goal)

@@ -9,12 +9,12 @@ from typing import Annotated
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from peerupgrade.api import old_names
 from peerupgrade.api.assessing import concerns_of
 from peerupgrade.api.structs.conversion import CollectionRehearsal
 from peerupgrade.api.structs.requests import SAMPLE, SAMPLE_MAX
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import PlannedConversion, PlannedNode, UpgradePlan
+from peerupgrade.base.wording.foreign_text import to_json
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.change import previews
 from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
@@ -114,7 +114,7 @@ def _print_order(plan: UpgradePlan) -> None:
     if not rows:
         return
     first_names = {node.name for node in plan.order[:_FIRST_NODES]}
-    first_names |= {node.name for _, node in rows if _state(node) != MemberState.SERVING}
+    first_names |= {node.name for _, node in rows if node.state != MemberState.SERVING}
     rows, hidden = split_rows(rows, lambda row: row[1].name in first_names or any(_notes(row[1])))
     print()
     print_table(
@@ -125,7 +125,7 @@ def _print_order(plan: UpgradePlan) -> None:
                 node.name,
                 node.installed,
                 node.zone,
-                _state(node),
+                shown_state(node.state),
                 starts.get(node.name, ""),
                 ", ".join(filter(None, (notes.get(node.name), *_notes(node)))),
             )
@@ -212,11 +212,6 @@ def _duration_text(plan: UpgradePlan) -> str:
     return f"{about}; {basis}, and the time for preparing is not included"
 
 
-def _state(node: PlannedNode) -> str:
-    of_older_node = MemberState.FAILED if node.reachable is False else node.membership
-    return shown_state(node.state or of_older_node)
-
-
 def _notes(node: PlannedNode) -> Iterator[str]:
     if node.slot_by:
         yield f"{author_text(node.slot_by)} may take it down"
@@ -269,7 +264,7 @@ async def rehearse(
         response = await client.rehearse_upgrade(version=version, sample=sample or SAMPLE)
     else:
         response = await asked.visitor.rehearse(version, sample or SAMPLE)
-        client.received = old_names.encode(response)
+        client.received = to_json(response)
     if sample is None:
         response = await previews.rehearse_all(client, version, response)
     if not target.printed_json(client):
@@ -316,12 +311,10 @@ def _print_rehearsals(collections: Sequence[CollectionRehearsal]) -> None:
 
 def _extent_lines(rehearsal: CollectionRehearsal) -> Iterator[str]:
     """Yield how many records would be parked, and how many were not tried."""
-    left_out = previews.left_out_of(rehearsal)
-    # The other failures are records that differ after a downgrade, which a conversion accepts.
-    if rehearsal.converted is not None and (
-        parked := (rehearsal.sampled or 0) - rehearsal.converted
-    ):
-        yield f"{'at least ' if left_out else ''}{counted(parked, 'record')} would be parked"
+    left_out = rehearsal.left_out
+    if rehearsal.failed:
+        parked = counted(rehearsal.failed, "record")
+        yield f"{'at least ' if left_out else ''}{parked} would be parked"
     if left_out:
         records = counted(left_out, "record")
         yield f"the sample has left out {records}, which may fail or lose fields"

@@ -15,7 +15,7 @@ from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Upgrade
-from peerupgrade.base.reading.texts import read_value, variable
+from peerupgrade.base.reading.texts import check_visible, read_value, visible_variable
 from peerupgrade.base.reading.toml_file import read_toml
 from peerupgrade.core.model.rollout_options import portable_options
 from peerupgrade.core.reasons.member_reasons import contraction_stuck
@@ -48,7 +48,7 @@ class FleetCluster(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         if self.token_file:
             token = read_value(self.token_file, f"token_file of {self.name}")
         else:
-            token = variable("PEERUPGRADE_TOKEN")
+            token = visible_variable("PEERUPGRADE_TOKEN")
         certificates = {"certificate": self.certificate, "client_certificate": own_certificate()}
         return [Client(url, token, **certificates) for url in self.servers]
 
@@ -80,6 +80,9 @@ def read_fleet(path: Path) -> Fleet:
         fleet = msgspec.convert(table, Fleet)
     except msgspec.ValidationError as error:
         raise ConfigError(f"{path}: {error}", hint="see peerupgrade guide rollouts") from None
+    for cluster in fleet.clusters:
+        for key in ("servers", "token_file", "certificate", "strategy"):
+            check_visible(f"{key} of {cluster.name} in {path}", getattr(cluster, key))
     names = [cluster.name for cluster in fleet.clusters]
     if len(set(names)) < len(names):
         raise ConfigError(f"{path} has two clusters of one name", hint="rename one")

@@ -87,8 +87,4 @@ async def watch(*, target: Target = DEFAULT) -> None:
 
 
 def _line(event: Event) -> str:
-    if event.sentence:
-        return f"{plain(event.at)} {plain(event.node)}: {plain(event.sentence)}"
-    detail = f": {plain(event.detail)}" if event.detail else ""
-    what = f"{plain(event.node)} {plain(event.event)}{detail}"
-    return f"{plain(event.at)} {what} (revision {event.revision})"
+    return f"{plain(event.at)} {plain(event.node)}: {plain(event.sentence)}"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 from typing import Annotated
 
 from cyclopts import Parameter
@@ -37,10 +36,10 @@ from peerupgrade.core.assessment.verdict import ClusterVerdict
 from peerupgrade.core.explain.rollout_timeline import with_shown_steps
 from peerupgrade.core.model.history import change_text, kind_of
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.errors import ConfigError, ExitCode
+from peerupgrade.errors import ExitCode
 
 _DEGRADED_MAX = 10
-_OLDER_PAGE_MAX = 1000  # older nodes list no more; routine entries fill at most half of that
+_LONG_PAGE = 1000  # routine entries fill at most half of that
 
 
 @command("status", responds="cluster")
@@ -173,7 +172,7 @@ async def history(
     sys.stdout.flush()
     print("", *_legend(entry.kind for entry in entries), sep="\n", file=sys.stderr)
     if has_older:
-        more = f"--count {min(max(5 * count, _OLDER_PAGE_MAX), HISTORY_PAGE_MAX)}"
+        more = f"--count {min(max(5 * count, _LONG_PAGE), HISTORY_PAGE_MAX)}"
         print_message(f"there are older entries; to see more, add {more}")
 
 
@@ -184,9 +183,8 @@ async def _table_entries(
     asked = count
     if len(page) >= count:
         # One further entry may be routine, which would not show whether the table has ended.
-        asked = count + 1 if routine else max(count + 1, _OLDER_PAGE_MAX)
-        with suppress(ConfigError):  # an older node lists no more
-            page = (await client.history(count=min(asked, HISTORY_PAGE_MAX))).entries
+        asked = count + 1 if routine else max(count + 1, _LONG_PAGE)
+        page = (await client.history(count=min(asked, HISTORY_PAGE_MAX))).entries
     listed = [entry for entry in page if routine or not entry.routine]
     return listed[:count], len(listed) > count or len(page) >= asked
 
@@ -281,7 +279,7 @@ def _status_lines(
     yield from _upgrade_lines(cluster, "unfinished" if verdict.stopped else "in progress")
     if upgrade.rollout is not None:
         yield from _rollout_lines(upgrade.rollout, plain(verdict.shown_text), now_ms)
-    for hold in cluster.all_holds:
+    for hold in cluster.holds:
         yield "hold", descriptions.hold_text(hold, now_ms)
     for freeze in cluster.freezes:
         yield "freeze", f"{plain(freeze.period)}: {plain(freeze.reason)} ({plain(freeze.by)})"

@@ -160,7 +160,7 @@ def _cluster_lines(cluster: Cluster) -> Iterator[Text]:
         plain(cluster.master),
         (f"   {plain(cluster.answered_by)} at {moment(cluster.now)[11:]}", _DIM),
     )
-    for hold in cluster.all_holds:
+    for hold in cluster.holds:
         yield _pair("held", descriptions.hold_text(hold, cluster.now_ms), _BUSY)
     for collection in cluster.collections or ():
         if collection.to_convert or collection.parked:

@@ -5,15 +5,12 @@ from __future__ import annotations
 from typing import Annotated
 
 from cyclopts import Parameter
-from msgspec.json import decode, encode
 
-from peerupgrade.api.assessing import doctor_findings
 from peerupgrade.api.structs.upgrade import Admission, Deployment
-from peerupgrade.base.reading import texts
+from peerupgrade.base.reading import lists
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import option
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.assessment import assess_beside
 from peerupgrade.cli.terminal.descriptions import print_findings
 from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.values import plain
@@ -49,7 +46,7 @@ async def can_deploy(
         peerupgrade can-deploy --changes note-titles,cents --cluster shop
     """
     if changes is not None:
-        changes = ",".join(map(texts.plain, texts.items(changes)))
+        changes = ",".join(lists.items("--changes", changes))
         oldest, newest = parse_changes(changes).ends
         version, lowest_supported = version or newest, lowest_supported or oldest
     if not (version and lowest_supported):
@@ -106,12 +103,7 @@ async def doctor(*, target: Target = DEFAULT) -> int:
         peerupgrade doctor --node n2
     """
     client = connect(target, needs_cluster=False)
-    response = await client.doctor()
-    findings = response.findings
-    if findings is not None and not response.covers_members:
-        sent = decode(client.received)
-        findings = doctor_findings(await assess_beside(client, await client.upgrade()), findings)
-        client.received = encode({**sent, "findings": findings})
+    findings = (await client.doctor()).findings
     if not target.printed_json(client):
         print_findings(findings or ())
     wrong = findings is None or any(finding.level == "error" for finding in findings)

@@ -7,9 +7,8 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from peerupgrade.adapters.compat.guide import SECTIONS
 from peerupgrade.cli.declare import command
-from peerupgrade.guide import page, section
+from peerupgrade.guide import page
 
 
 @command("guide")
@@ -24,12 +23,7 @@ def guide(
         peerupgrade guide first-cluster
         peerupgrade guide settings
     """
-    if topic in SECTIONS:
-        topic, _, heading = SECTIONS[topic].partition("#")
-        text = section(topic, heading)
-        print(f"peerupgrade: this is now a section of: peerupgrade guide {topic}", file=sys.stderr)
-    else:
-        text = page(topic)
+    text = page(topic)
     if not sys.stdout.isatty():
         print(text)
         return

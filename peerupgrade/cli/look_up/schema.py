@@ -33,7 +33,7 @@ def schema_of(words: str) -> dict[str, object]:
     """Return the JSON schema of a command such as "upgrade status", or raise `NotFoundError`."""
     commands = {listed.words: listed for group in GROUPS.values() for listed in group}
     known = {name: listed for name, listed in commands.items() if listed.responds or listed.prints}
-    scenarios = "lab.loadtest.results:ScenarioResults"
+    scenarios = "loadtest.results:ScenarioResults"
     known["load-test scenario"] = replace(known["load-test"], prints=scenarios)
     if words not in known:
         raise NotFoundError(

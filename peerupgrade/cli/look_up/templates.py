@@ -44,8 +44,6 @@ def settings() -> None:
                 words += f" Default: {declared.default_text}."
             comment = fill(words, _COLUMNS, initial_indent="# ", subsequent_indent="# ")
             default = "" if declared.default is None else declared.default
-            if isinstance(default, float):
-                default = default or 0.0  # a negative zero is shown as 0
             print(f"\n{comment}\n#{declared.name} = {json.dumps(default)}")
 
 

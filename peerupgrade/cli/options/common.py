@@ -8,7 +8,6 @@ import socket
 from typing import Annotated, Any, Literal, TypeAlias
 
 from cyclopts import Parameter
-from cyclopts.validators import Number
 
 By: TypeAlias = Annotated[
     str | None, Parameter(help="Operator to record.", show_default="USER@HOST")
@@ -37,14 +36,6 @@ def flag(text: str, **more: Any) -> Parameter:
 AsJson: TypeAlias = Annotated[bool, flag("Print one JSON object at the end.")]
 Output: TypeAlias = Annotated[
     Literal["table", "json"], Parameter(name=("--output", "-o"), help="Output format.")
-]
-Processes: TypeAlias = Annotated[
-    int | None,
-    Parameter(
-        validator=Number(gte=1),
-        help="Number of processes.",
-        show_default="one per core",
-    ),
 ]
 
 

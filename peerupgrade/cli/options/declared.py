@@ -8,7 +8,6 @@ from typing import Annotated, Any, TypeAlias
 
 from cyclopts import Group, Parameter
 
-from peerupgrade.adapters.compat.names import option_aliases
 from peerupgrade.base.reading.declarations import Declaration
 
 # Declaration, type on the command line, and further properties of the option.
@@ -29,7 +28,6 @@ def make_options(module: str, options: Iterable[Option], *, shows_defaults: bool
             show_default=(shows_defaults and declared.default_text) or False,
             group=groups.setdefault(title, Group(title, sort_key=1 + len(groups))),
             negative_iterable="",
-            alias=option_aliases(declared.name),
         )
         fields.append((declared.name, Annotated[kind | None, option, *more], field(default=None)))
     made = make_dataclass("Options", fields, kw_only=True, frozen=True)

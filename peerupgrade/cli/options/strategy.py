@@ -10,6 +10,7 @@ from typing import Annotated, Any, TypeAlias
 from cyclopts import Parameter
 
 from peerupgrade.base.reading.declarations import Declaration
+from peerupgrade.base.reading.texts import check_visible
 from peerupgrade.base.reading.toml_file import read_toml
 from peerupgrade.cli.options.declared import Option, make_options
 from peerupgrade.cli.options.duration import DURATION
@@ -90,6 +91,8 @@ UNCHANGED = ChangedStrategy()
 
 def _from_file(path: Path) -> dict[str, Any]:
     values = read_toml(path, OPTIONS)
+    for name, value in values.items():
+        check_visible(f"{name} in {path}", value)
     if not values:
         print_message(f"warning: the strategy {path} is empty, so it sets no option")
     try:

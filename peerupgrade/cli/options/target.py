@@ -16,7 +16,7 @@ from cyclopts import Group, Parameter
 from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import Running, directory_of_nodes, find_reachable
-from peerupgrade.base.reading.texts import variable
+from peerupgrade.base.reading.texts import variable, visible_variable
 from peerupgrade.cli.options.any_node import AnyNodeClient, client_of
 from peerupgrade.cli.options.common import flag, option
 from peerupgrade.cli.terminal.remedies import keep_options
@@ -225,11 +225,11 @@ def _are_peers(one: Running, other: Running) -> bool:
     """True unless two local nodes are known to differ in their cluster or its store."""
     if one.store == "":  # it has started its own
         return one.cluster == other.cluster and not other.store
-    return one.cluster == other.cluster and not _names_other_store(one.store or "", other)
+    return one.cluster == other.cluster and not _names_other_store(one.store, other)
 
 
 def _any_of(matching: list[Running]) -> ChosenNode:
-    running, token = matching[0], variable("PEERUPGRADE_TOKEN")
+    running, token = matching[0], visible_variable("PEERUPGRADE_TOKEN")
     # Clusters on different stores may have the same name, and a command must not go to another.
     alike = [node for node in matching if node.store == running.store]
     client = AnyNodeClient(alike, token) if len(alike) > 1 else client_of(running, token)
@@ -238,7 +238,7 @@ def _any_of(matching: list[Running]) -> ChosenNode:
 
 def _names_other_store(named: str, running: Running) -> bool:
     """True if a URL is known to differ from a node's store. Host names are not resolved."""
-    if not named or running.store is None:
+    if not named:
         return False
     from peerupgrade.adapters.redis.url import parse_store_url
 
@@ -255,7 +255,7 @@ def _names_other_store(named: str, running: Running) -> bool:
 
 def node_at(url: str) -> ChosenNode:
     """Return the node at a URL, with its own token if it runs here and no other token is given."""
-    token = variable("PEERUPGRADE_TOKEN")
+    token = visible_variable("PEERUPGRADE_TOKEN")
     if not token:
         for running in find_reachable():
             if running.url == url:

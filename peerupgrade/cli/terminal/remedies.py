@@ -2,7 +2,7 @@
 
 Nodes word their remedies without knowing how they were reached. If the operator gave `--cluster` or
 `--server`, a remedy without that option would fail, or change another cluster. The remedies are
-sentences, also those of older releases, so the commands in them are found by their words.
+sentences, so the commands in them are found by their words.
 """
 
 from __future__ import annotations

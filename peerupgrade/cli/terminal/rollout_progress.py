@@ -36,9 +36,6 @@ _FAILURES = (
 def without_errors(text: str, rollout: Rollout, told: str) -> str:
     """Remove the long errors of nodes from `text`, if the screen already has them in `told`."""
     for member in rollout.members:
-        if member.step is not None:  # an older master's text has the exact name of the step
-            name = plain(member.name)
-            text = text.replace(f"{name}: {member.step} ", f"{name}: {shown_step(member.step)} ")
         for note in (member.note, member.health.note if member.health is not None else ""):
             if len(note) > _REPEATED_CHARS_MAX and plain(note) in told:
                 text = text.replace(f": {plain(note)}", "")

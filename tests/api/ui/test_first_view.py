@@ -18,10 +18,6 @@ CONTENT = """() => {
     node.value ?? null, Boolean(node.onclick), [...node.childNodes].map(describe)];
   return describe(document.querySelector("main"));
 }"""
-WITHOUT_SHOWN_FIELDS = """
-const parse = JSON.parse;
-JSON.parse = (text) => parse(text, (name, value) => name.startsWith("shown_") ? undefined : value);
-"""
 
 
 @pytest.fixture(scope="module")
@@ -154,15 +150,6 @@ def test_an_abort_stops_its_own_upgrade_but_no_later_one(open_page, reports):
             page.wait_for_selector(show(node, loop, left, state))
             assert page.inner_text("#headline").startswith(state)
             assert ("stopped" in page.inner_text(".progress")) == (state == "Stopped")
-        page.context.close()
-
-
-def test_it_shows_the_headline_of_an_older_node(open_page, reports):
-    with serving(Replay(reports[0])) as (url, _):
-        page = open_page(f"{url}/ui")
-        page.add_init_script(WITHOUT_SHOWN_FIELDS)
-        page.reload()
-        assert page.inner_text("#headline") == "All is well"
         page.context.close()
 
 

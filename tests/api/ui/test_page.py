@@ -21,7 +21,7 @@ from peerupgrade.core.model.member import JobRun, JobState, ProcessReport
 from peerupgrade.core.model.record import Bake
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.commands import AbortRollout
-from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from tests.cli.test_older_agents import busy
 from tests.cli.test_rollout import FAILED, ROLLOUT, TURN, knows
 from tests.support.values import replace
@@ -383,6 +383,7 @@ def test_a_rollout_is_drawn(open_page, node, url):
 
 def test_a_long_reason_does_not_break_the_words_beside_it(open_page, url):
     entry = {"id": "1-0", "kind": "held", "by": "deployment", "inputs": "a long reason " * 60}
+    entry |= {"shown_by": entry["by"], "shown_inputs": entry["inputs"]}
     page = open_page(f"{url}/ui")
     page.route("**/v1/history*", lambda route: route.fulfill(json={"entries": [entry]}))
     page.click("text=History")
