@@ -23,8 +23,8 @@ from peerupgrade.core.messages.broadcasts import (
 from peerupgrade.core.messages.effects import (
     CallLock,
     CallStore,
-    Drain,
     Effect,
+    FinishOperations,
     Operate,
     Persist,
     PersistedState,
@@ -34,10 +34,10 @@ from peerupgrade.core.messages.effects import (
 )
 from peerupgrade.core.messages.inputs import (
     BroadcastReceived,
-    Drained,
     Input,
     InstalledChanged,
     LockReplied,
+    OperationsFinished,
     Persisted,
     Start,
     StoreReplied,
@@ -49,8 +49,8 @@ from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
-from peerupgrade.lab.sim.agenda import Agenda
-from peerupgrade.lab.sim.redis_servers import SimStore
+from tests.sim.agenda import Agenda
+from tests.sim.redis_servers import SimStore
 
 _DELAY_S = (0.0002, 0.001)
 _TTL_S = 3.0
@@ -151,8 +151,8 @@ class Assembly:
                 self._soon(name, Persisted(memory))
             case Switch(_, _, attempt):
                 self._soon(name, Switched(attempt))
-            case Drain(_, attempt):
-                self._soon(name, Drained(attempt))
+            case FinishOperations(_, attempt):
+                self._soon(name, OperationsFinished(attempt))
             case Operate(version, _) if version is not None:
                 self.operated_s[name].setdefault(version, self.agenda.now_s)
             case _:  # there is no gossip, and no application

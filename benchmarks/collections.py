@@ -3,8 +3,7 @@
 The server does not write to its disk: an fsync takes much longer than the commands, and would hide
 the difference.
 
-A `put` that converts is compared to that of release 0.4.0, the last one that did not protect the
-caller's value with a copy.
+Writes and conversions of larger values are compared to those of the last release.
 """
 
 from __future__ import annotations
@@ -14,7 +13,6 @@ import os
 import sys
 import tempfile
 import time
-import zipfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import product
@@ -25,21 +23,24 @@ import msgspec
 import peerupgrade
 from benchmarks import converting_puts
 from benchmarks.cluster import place
-from benchmarks.converting_puts import KINDS, SIZES
+from benchmarks.converting_puts import KINDS, SIZES, WORK
 from benchmarks.frame import Figures, Goal, Run, percentile
 
 ABOUT = "get and put in a collection, compared to GET and SET of the same bytes with redis-py"
-LASTS = "about 30 s"
+LASTS = "about 2 min"
 TAKES = ()
 GOALS = (
     Goal("get_ratio_median", at_most=1.25),
     Goal("put_ratio_median", at_most=2.0),
-    *(Goal(f"put_{kind}_{size}_of_earlier", at_most=1.5) for kind, size in product(KINDS, SIZES)),
+    *(  # a write should take no longer than before, but the ratio varies by a fifth between runs
+        Goal(f"{work}_{kind}_{size}_of_earlier", at_most=1.5 if work == "conversion" else 1.2)
+        for work, kind, size in product(WORK, KINDS, SIZES)
+    ),
 )
 _COMMANDS = 5_000
 _TURN = 50  # commands per turn; the two take turns, so that other load affects both
+_CONVERTED_LINES = 2_500  # of all orders in a conversion, for each turn of the writes
 _ROOT = Path(__file__).parents[1]
-_EARLIER = _ROOT / "tests/releases/0.4.0/peerupgrade-0.4.0-py3-none-any.whl"
 _VALUE = {"text": "buy milk, and do not forget the bread " * 3, "words": 24}
 
 
@@ -68,19 +69,22 @@ async def run(run: Run) -> Figures:
 
 
 async def _converting(turns: int) -> Figures:
-    """Compare the processor time of a `put` that converts with that of the earlier release."""
+    """Compare the time that a record takes with that of the last release."""
+    from tests.support.releases import last_wheel, unpack
+
     figures = {}
     async with AsyncExitStack() as stack:
-        earlier = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        with zipfile.ZipFile(_EARLIER) as wheel:
-            wheel.extractall(earlier)
+        earlier = unpack(last_wheel(), Path(stack.enter_context(tempfile.TemporaryDirectory())))
         writers = [await stack.enter_async_context(_writer(path)) for path in (_ROOT, earlier)]
-        for kind, size in product(KINDS, SIZES):
-            request = f"{kind} {size} {_TURN}\n"
-            pairs = [[await write(request) for write in writers] for _ in range(turns)]
-            figures[f"put_{kind}_{size}_us"] = percentile([ours for ours, _ in pairs], 0.5)
+        for work, kind, size in product(WORK, KINDS, SIZES):
+            count, rounds = _TURN, turns
+            if work == "conversion":
+                count, rounds = turns * _CONVERTED_LINES // size, min(turns, 3)
+            request = f"{work} {kind} {size} {count}\n"
+            pairs = [[await write(request) for write in writers] for _ in range(rounds)]
+            figures[f"{work}_{kind}_{size}_us"] = percentile([ours for ours, _ in pairs], 0.5)
             ratios = [ours / theirs for ours, theirs in pairs]
-            figures[f"put_{kind}_{size}_of_earlier"] = percentile(ratios, 0.5)
+            figures[f"{work}_{kind}_{size}_of_earlier"] = percentile(ratios, 0.5)
     return figures
 
 

@@ -10,11 +10,11 @@ from __future__ import annotations
 from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.peers.serf import HOW_TO_GET, is_installed, user_events
-from peerupgrade.lab.loadtest.crowd import Crowd, form
-from peerupgrade.lab.loadtest.raises import last_mark
-from peerupgrade.lab.loadtest.scenarios import LostBroadcast
-from peerupgrade.lab.loadtest.store import store_place
-from peerupgrade.lab.loadtest.upgrade import decided_s, upgrade
+from peerupgrade.loadtest.crowd import Crowd, form
+from peerupgrade.loadtest.raises import last_mark
+from peerupgrade.loadtest.scenarios import LostBroadcast
+from peerupgrade.loadtest.store import store_place
+from peerupgrade.loadtest.upgrade import decided_s, upgrade
 
 ABOUT = "convergence --without-store: a raise by gossip only, compared to a user event of Serf"
 LASTS = "about 4 min"

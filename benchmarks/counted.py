@@ -12,7 +12,7 @@ from pathlib import Path
 
 from benchmarks.peers.same_work import Member
 from peerupgrade import Node, Settings
-from peerupgrade.lab.loadtest.processes import run_worker
+from peerupgrade.loadtest.processes import run_worker
 from peerupgrade.runtime.node import internals_of
 
 MOMENTS = ("switched", "confirmed")
@@ -69,7 +69,7 @@ class Counted:
         own = internals_of(node).membership
 
         def look() -> None:
-            if len(self._awaited) == 1 and not (own.switch.draining or own.calls.is_busy):
+            if len(self._awaited) == 1 and not (own.switch.finishing or own.calls.is_busy):
                 self._reach("confirmed")
 
         internals_of(node).after_input.append(look)

@@ -2,6 +2,6 @@
 
 from functools import partial
 
-from peerupgrade.lab.loadtest import crowd
+from peerupgrade.loadtest import crowd
 
 gathered = partial(crowd.gathered, module="benchmarks.nodes")

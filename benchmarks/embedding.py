@@ -35,7 +35,7 @@ from benchmarks.embedded_apps import VERSION, make_node
 from benchmarks.frame import Figures, Goal, Run, percentile
 from peerupgrade import Node
 from peerupgrade.adapters.embedded.address import free_port
-from peerupgrade.lab.loadtest.store import StorePlace, store_place
+from peerupgrade.loadtest.store import StorePlace, store_place
 
 ABOUT = "an application with a node and without: a request, a gate, the start, and memory"
 LASTS = "about 2 min"

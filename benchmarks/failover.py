@@ -22,12 +22,12 @@ from secrets import token_hex
 from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, note
 from benchmarks.peers import etcd
-from peerupgrade.lab.loadtest.crowd import Crowd, form
-from peerupgrade.lab.loadtest.processes import WorkerProcess, ask_all
-from peerupgrade.lab.loadtest.raises import last_mark
-from peerupgrade.lab.loadtest.scenarios import MasterKilled
-from peerupgrade.lab.loadtest.store import store_place
-from peerupgrade.lab.loadtest.upgrade import upgrade
+from peerupgrade.loadtest.crowd import Crowd, form
+from peerupgrade.loadtest.processes import WorkerProcess, ask_all
+from peerupgrade.loadtest.raises import last_mark
+from peerupgrade.loadtest.scenarios import MasterKilled
+from peerupgrade.loadtest.store import store_place
+from peerupgrade.loadtest.upgrade import upgrade
 
 ABOUT = "failure of the master: time until the next master, and until a raise is complete"
 LASTS = "about 6 min"

@@ -16,7 +16,7 @@ from contextlib import asynccontextmanager
 from benchmarks.agents import agents, cpu_share, memory_mib
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.peers.serf import HOW_TO_GET, is_installed, serf_cluster, to_last_agent
-from peerupgrade.lab.loadtest.processes import WorkerProcess, ask_all, shared, workers
+from peerupgrade.loadtest.processes import WorkerProcess, ask_all, shared, workers
 
 ABOUT = "gossip: spread of a change, detection of failures and idle cost, compared to Serf"
 LASTS = "about 22 min"

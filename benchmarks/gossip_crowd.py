@@ -20,7 +20,7 @@ from peerupgrade.core.messages.inputs import TimerFired
 from peerupgrade.core.messages.packets import Heartbeat, Packet
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.lab.sim.agenda import Agenda
+from tests.sim.agenda import Agenda
 
 _DELAY_S = (0.0002, 0.001)
 

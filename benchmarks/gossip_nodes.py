@@ -15,7 +15,7 @@ from peerupgrade.core.messages.effects import Effect, Emit, SendPacket, SetTimer
 from peerupgrade.core.messages.inputs import TimerFired
 from peerupgrade.core.messages.packets import Condition, Heartbeat, Packet
 from peerupgrade.core.messages.timers import Timers
-from peerupgrade.lab.loadtest.processes import run_worker
+from peerupgrade.loadtest.processes import run_worker
 
 _V1 = "1.0"
 

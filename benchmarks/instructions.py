@@ -29,12 +29,12 @@ from secrets import randbelow
 from benchmarks.counted import MOMENTS, SAVE, ZERO
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.peers import etcd
-from peerupgrade.lab.loadtest.crowd import Crowd, form, gathered
-from peerupgrade.lab.loadtest.hosts import Host
-from peerupgrade.lab.loadtest.processes import WorkerProcess, workers
-from peerupgrade.lab.loadtest.scenarios import Scenario
-from peerupgrade.lab.loadtest.store import StorePlace, store_place
-from peerupgrade.lab.loadtest.upgrade import upgrade
+from peerupgrade.loadtest.crowd import Crowd, form, gathered
+from peerupgrade.loadtest.hosts import Host
+from peerupgrade.loadtest.processes import WorkerProcess, workers
+from peerupgrade.loadtest.scenarios import Scenario
+from peerupgrade.loadtest.store import StorePlace, store_place
+from peerupgrade.loadtest.upgrade import upgrade
 
 ABOUT = "instructions of one member in a raise, which noise cannot move, beside both peers"
 LASTS = "about 4 min"
@@ -122,7 +122,7 @@ class _Counting(Scenario):
 
 async def _ours(run: Run, place: StorePlace, name: str) -> None:
     async with (
-        gathered(place, _OTHERS, 1, module="peerupgrade.lab.loadtest.faults") as crowd,
+        gathered(place, _OTHERS, 1, module="peerupgrade.loadtest.faults") as crowd,
         _counted(run, place.home, name) as member,
     ):
         cluster = await form(crowd, lock_ttl_s=30)  # its master sends few heartbeats

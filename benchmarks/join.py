@@ -26,8 +26,8 @@ from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.replies import Admitted
 from peerupgrade.core.messages.requests import Admit, Init, ReadRecord
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.lab.loadtest.crowd import PROCESSES, Crowd, begin
-from peerupgrade.lab.loadtest.store import StorePlace, store_place
+from peerupgrade.loadtest.crowd import PROCESSES, Crowd, begin
+from peerupgrade.loadtest.store import StorePlace, store_place
 
 ABOUT = "many nodes join together, compared to a loop that calls the same scripts"
 LASTS = "about 2 min"

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 from redis.asyncio import Redis
 
-from peerupgrade.lab.loadtest.crowd import quiet_s
-from peerupgrade.lab.loadtest.processes import WorkerProcess, ask_all
+from peerupgrade.loadtest.crowd import quiet_s
+from peerupgrade.loadtest.processes import WorkerProcess, ask_all
 
 _CHANNEL = "bench:redis-py"
 _PAYLOAD = b"x" * 1000  # about the size of a cluster record

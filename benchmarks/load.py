@@ -7,7 +7,7 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
-from peerupgrade.lab.load import LoadGenerator, Request
+from peerupgrade.demo.load_generator import LoadGenerator, Request
 
 _TIMEOUT_S = 60.0
 _PAUSE_S = 0.005

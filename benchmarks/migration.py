@@ -31,7 +31,7 @@ LASTS = "about 4 min"
 TAKES = ()
 GOALS = (
     Goal("throughput_ratio", at_least=0.5),
-    Goal("back_ratio", at_least=0.5),  # each record is also upgraded again, to count its losses
+    Goal("back_ratio", at_least=0.5),
     Goal("cost_growth_ratio", at_most=1.5),
     Goal("paced_p99_ratio", at_most=2.0),
 )

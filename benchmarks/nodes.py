@@ -17,9 +17,9 @@ from peerupgrade.api.metrics import metrics_text
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
-from peerupgrade.lab.loadtest.faults import FaultWorker
-from peerupgrade.lab.loadtest.marks import NOTES, noted
-from peerupgrade.lab.loadtest.worker import run_nodes
+from peerupgrade.loadtest.faults import FaultWorker
+from peerupgrade.loadtest.marks import NOTES, noted
+from peerupgrade.loadtest.worker import run_nodes
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from peerupgrade.settings import Settings

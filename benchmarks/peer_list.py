@@ -12,9 +12,9 @@ from itertools import product
 
 from benchmarks.frame import Figures, Goal, Run
 from peerupgrade import Node
-from peerupgrade.lab.loadtest.crowd import PROCESSES, Crowd, form, gathered
-from peerupgrade.lab.loadtest.store import store_place
-from peerupgrade.lab.loadtest.worker import NodeWorker, run_nodes
+from peerupgrade.loadtest.crowd import PROCESSES, Crowd, form, gathered
+from peerupgrade.loadtest.store import store_place
+from peerupgrade.loadtest.worker import NodeWorker, run_nodes
 
 ABOUT = "reading the list of peers, and the arrival of a change, with and without gossip"
 LASTS = "about 3 min"

@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from peerupgrade.adapters.embedded.binary import find_server
-from peerupgrade.lab.loadtest.store import StorePlace, parent_directory
+from peerupgrade.loadtest.store import StorePlace, parent_directory
 from tests.adapters import topologies
 from tests.support.distance import distant_port
 from tests.support.operator_client import operator_client

@@ -23,8 +23,8 @@ from redis.asyncio import Redis
 from benchmarks.agents import agents, cpu_share, memory_mib
 from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run
-from peerupgrade.lab.loadtest.crowd import Crowd, form
-from peerupgrade.lab.loadtest.store import store_place
+from peerupgrade.loadtest.crowd import Crowd, form
+from peerupgrade.loadtest.store import store_place
 
 ABOUT = "idle cluster: CPU, memory, packets and bytes of a node, and commands to the store"
 LASTS = "about 5 min"

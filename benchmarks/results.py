@@ -11,7 +11,7 @@ from typing import Any
 from benchmarks import pictures
 from benchmarks.frame import Benchmark, Figures, percentile
 from benchmarks.pictures import Samples
-from peerupgrade.lab.loadtest.baseline import chance
+from peerupgrade.loadtest.baseline import chance
 
 _CHANCE = 0.01  # significance level
 _NOTABLE = 0.05  # smaller changes of the median are ignored

@@ -25,9 +25,9 @@ from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.nodes import STEPS
 from benchmarks.peers import ansible
-from peerupgrade.lab.loadtest.crowd import Crowd, begin, form
-from peerupgrade.lab.loadtest.processes import workers
-from peerupgrade.lab.loadtest.store import StorePlace, store_place
+from peerupgrade.loadtest.crowd import Crowd, begin, form
+from peerupgrade.loadtest.processes import workers
+from peerupgrade.loadtest.store import StorePlace, store_place
 
 ABOUT = "a rollout whose steps do nothing: time, load and growth, and Ansible for ten nodes"
 LASTS = "about 9 min"

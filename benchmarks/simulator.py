@@ -10,8 +10,8 @@ import time
 from collections.abc import Callable
 
 from benchmarks.frame import Figures, Goal, Run
-from peerupgrade.lab.sim.seed_plan import draw_plan
-from peerupgrade.lab.sim.seed_run import SeedResult, run_seed
+from tests.sim.seed_plan import draw_plan
+from tests.sim.seed_run import SeedResult, run_seed
 
 ABOUT = "simulated seconds per real second: an upgrade of five nodes, without and with faults"
 LASTS = "about 1 min"

@@ -14,9 +14,9 @@ from collections.abc import Sequence
 
 from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, percentile
-from peerupgrade.lab.loadtest.crowd import PROCESSES, Crowd, begin, form
-from peerupgrade.lab.loadtest.raises import one_raise
-from peerupgrade.lab.loadtest.store import store_place
+from peerupgrade.loadtest.crowd import PROCESSES, Crowd, begin, form
+from peerupgrade.loadtest.raises import one_raise
+from peerupgrade.loadtest.store import store_place
 
 ABOUT = "one hour of continuous upgrades: growth of memory, files and tasks"
 LASTS = "1 h; --scale 0.1 takes 6 min"

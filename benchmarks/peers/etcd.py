@@ -19,7 +19,7 @@ from typing import Any
 
 from benchmarks.peers import end, next_line
 from peerupgrade.adapters.embedded.address import free_port
-from peerupgrade.lab.loadtest.store import parent_directory
+from peerupgrade.loadtest.store import parent_directory
 from tests.support import programs
 
 _START_S = 30.0

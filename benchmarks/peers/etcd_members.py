@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import aetcd
 
 from benchmarks.peers.same_work import Members
-from peerupgrade.lab.loadtest.processes import run_worker
+from peerupgrade.loadtest.processes import run_worker
 
 
 class EtcdMessenger:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from redis.asyncio import Redis
 
 from benchmarks.peers.same_work import Members
-from peerupgrade.lab.loadtest.processes import run_worker
+from peerupgrade.loadtest.processes import run_worker
 
 
 class RedisMessenger:

@@ -20,7 +20,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, ClassVar, Protocol
 
-from peerupgrade.lab.loadtest.processes import WorkerProcess, ask_all, shared, workers
+from peerupgrade.loadtest.processes import WorkerProcess, ask_all, shared, workers
 
 _ORDERS, _REPLIES = "orders", "replies"
 _TIMEOUT_S = 60.0

@@ -1,6 +1,6 @@
 """A worker whose answers are as long as asked."""
 
-from peerupgrade.lab.loadtest.processes import run_worker
+from peerupgrade.loadtest.processes import run_worker
 
 
 class Talker:

@@ -20,8 +20,8 @@ from benchmarks.replicated import replicated_store
 from benchmarks.results import chance, compare, keep
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.url import parse_store_url
-from peerupgrade.lab.loadtest.crowd import form
-from peerupgrade.lab.loadtest.store import store_place
+from peerupgrade.loadtest.crowd import form
+from peerupgrade.loadtest.store import store_place
 from tests.adapters.topologies import port_of
 from tests.support import postgres
 from tests.support.operator_client import operator_client

@@ -8,7 +8,7 @@ import time
 import pytest
 import uvloop
 
-from peerupgrade.lab.loadtest.processes import ask_all, workers
+from peerupgrade.loadtest.processes import ask_all, workers
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
