@@ -14,8 +14,6 @@ from peerupgrade.errors import NotFoundError
 
 _PAGES = files("peerupgrade") / "guide"
 _MARKS = re.compile(r"^<!--.*-->\n\n?", re.MULTILINE)
-# Comments in code blocks have one `#`, too.
-_HEADING = re.compile(r"^(?P<level>##+) (?P<text>.*)", re.MULTILINE)
 # A group of the contents, or one of its pages.
 _LISTED = re.compile(r"^## (?P<group>.*)|^- \[[^]]+\]\((?P<topic>[\w-]+)\.md\)", re.MULTILINE)
 
@@ -50,19 +48,6 @@ def page(topic: str) -> str:
 def page_title(topic: str) -> str:
     """Return the first heading of a page."""
     return page(topic).partition("\n")[0].removeprefix("# ")
-
-
-def section(topic: str, heading: str) -> str:
-    """Return the section of a page with the anchor `heading`, or raise `NotFoundError`."""
-    headings = list(_HEADING.finditer(text := page(topic)))
-    for number, match in enumerate(headings):
-        if heading_id(match["text"]) == heading:
-            following = headings[number + 1 :]
-            ends = (
-                later.start() for later in following if len(later["level"]) <= len(match["level"])
-            )
-            return text[match.start() : next(ends, None)].rstrip()
-    raise NotFoundError(f"the page {topic} has no section {heading!r}")
 
 
 def heading_id(text: str) -> str:

@@ -10,14 +10,13 @@ import pytest
 
 import peerupgrade
 import peerupgrade.testing
-from peerupgrade.adapters.compat.names import EXPORTS
 from peerupgrade.guide import contents, heading_id, page, topics
 from peerupgrade.guide.html import html_page
-from peerupgrade.lab.sim.checks.coverage import INVARIANTS
 from scripts._reference.command_list import index
 from scripts._reference.library import IMPORTED
 from scripts._reference.tables import TABLES, with_tables
 from tests.guide.blocks import PAGES, ROOT, blocks
+from tests.sim.checks.coverage import INVARIANTS
 
 
 def prose(name):
@@ -35,7 +34,7 @@ def test_the_starter_for_hosts_is_short():
 
 
 def test_the_reference_has_the_whole_public_library():
-    exported = {*peerupgrade.__all__} - {*EXPORTS, "__version__"}
+    exported = {*peerupgrade.__all__} - {"__version__"}
     errors = {name for name in exported if name.endswith("Error")}
     assert set(IMPORTED["peerupgrade"]) == exported - errors
     assert set(IMPORTED["peerupgrade.testing"]) == {*peerupgrade.testing.__all__} - {"Release"}

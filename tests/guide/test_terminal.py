@@ -38,7 +38,7 @@ def test_tables_lose_nothing_and_less_shows_colours_despite_own_options(tmp_path
 def test_links_name_their_page_and_a_terminal_without_unicode_gets_ascii(tmp_path):
     plain = {"LC_ALL": "C", "PYTHONCOERCECLOCALE": "0", "PYTHONUTF8": "0"}
     _, text = paged("changelog", tmp_path, **plain)
-    assert "[keep working](deploy.md#what-stays)" in page("changelog")
-    assert "keep working (guide deploy)" in " ".join(text.split())
+    assert "[What stays](deploy.md#what-stays)" in page("changelog")
+    assert "What stays (guide deploy)" in " ".join(text.split())
     assert " * This release adds" in text
     assert "\\u" not in text

@@ -10,8 +10,8 @@
 name: myapp
 
 x-node: &node
-  # Your own image, made `FROM peerupgrade:0.6.0`, with one tag for each release.
-  image: ${IMAGE:-peerupgrade:0.6.0}
+  # Your own image, made `FROM peerupgrade:0.7.0.dev0`, with one tag for each release.
+  image: ${IMAGE:-peerupgrade:0.7.0.dev0}
   init: true # reaps the processes that the program leaves behind
   restart: unless-stopped
   stop_grace_period: 30s

@@ -46,7 +46,7 @@ spec:
       # CHANGE: if your program has an embedded node, delete the rest of this file.
       initContainers:
         - name: agent
-          image: peerupgrade:0.6.0 # CHANGE: where you have pushed the image of peerupgrade
+          image: peerupgrade:0.7.0.dev0 # CHANGE: where you have pushed the image of peerupgrade
           restartPolicy: Always # a sidecar: it starts before the program and stops after it
           envFrom: *cluster
           env:

@@ -56,7 +56,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: agent
-          image: peerupgrade:0.6.0
+          image: peerupgrade:0.7.0.dev0
           restartPolicy: Always # a sidecar: it starts before the program and stops after it
           env:
             - name: POD_IP

@@ -21,7 +21,7 @@ annotations: {}
 storageClassName: "" # of the volume with the state of the agent
 
 agent:
-  image: peerupgrade:0.6.0
+  image: peerupgrade:0.7.0.dev0
   resources:
     requests: {cpu: 20m, memory: 96Mi}
     limits: {memory: 256Mi} # a quota of the namespace can also require a limit for cpu
