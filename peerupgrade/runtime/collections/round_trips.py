@@ -121,12 +121,19 @@ def _lost_by_write(
             repeated_trip,
             formats.lossy(begin, end),
         )
-    except Exception:
-        # The program's functions have had the value itself, and may have changed it or used it up.
-        # And within one format, `encode` need not accept what `decode` returns.
-        if encoded.was_exposed or begin == end:
+    except Exception as error:
+        # Within one format, `encode` need not accept what `decode` returns.
+        if begin == end or EVERYTHING in formats.lossy(begin, end):
             return ()
-        raise
+        if not encoded.was_exposed:
+            raise
+        # The program's functions have had the value itself, and may have used a resource of it up.
+        raise DataError(
+            f"a value of {formats.collection!r} is not written, because it cannot be compared with"
+            f" what format {formats[end].version} keeps of it: {error_text(error)}",
+            hint="give a value without open files and iterators; to write it unchecked, add"
+            f" lossy=True to format({str(formats[max(begin, end)].version)!r})",
+        ) from error
 
 
 def _refusal(formats: Formats, key: str, lost: Sequence[str], begin: int, end: int) -> DataError:

@@ -1,5 +1,6 @@
 """Nothing is stored that would not be read back as the same value, unless that loss is named."""
 
+import io
 import json
 import pickle
 from collections import OrderedDict
@@ -292,3 +293,31 @@ def test_an_object_that_is_compared_by_its_id_alone_hides_no_loss():
     formats = formats_of({}, {"upgrade": User, "downgrade": lambda user: user.id, **codec})
     with pytest.raises(DataError, match="would lose or change email"):
         put(formats, User(1, "ann@example.com"))
+
+
+def _read_and_close(note):
+    with note["file"] as file:
+        return {"text": file.read()}
+
+
+@pytest.mark.parametrize("downgrade", [without("colour", "file"), _read_and_close])
+def test_a_resource_in_the_value_hides_no_loss(downgrade):
+    def write(**declared):
+        formats = formats_of({}, {"upgrade": same, "downgrade": downgrade, **declared})
+        return put(formats, {"text": "milk", "colour": "red", "file": io.StringIO("milk")})
+
+    with pytest.raises(DataError, match="cannot be compared") as refusal:
+        write()
+    assert "add lossy=True to format('2.0')" in refusal.value.hint
+    assert write(lossy=True) == {"text": "milk"}
+
+
+def test_a_value_with_a_resource_is_written_if_encode_leaves_that_out():
+    newer = {"upgrade": same, "downgrade": without("file"), "encode": without("file")}
+    formats = formats_of({}, {**newer, "decode": same})
+    assert put(formats, {"text": "milk", "file": io.StringIO()}) == {"text": "milk"}
+    with pytest.raises(DataError, match="would lose or change colour"):
+        put(
+            formats_of({}, {**newer, "decode": same, "downgrade": without("file", "colour")}),
+            {"text": "milk", "colour": "red", "file": io.StringIO()},
+        )
