@@ -65,6 +65,15 @@ def test_a_blocker_of_several_nodes_is_worded_for_all(describe, evidence, remedy
     assert concern.remedy == remedy
 
 
+def test_a_command_names_only_the_first_of_many_nodes():
+    names = [f"n{number}" for number in range(1, 7)]
+    failed = (
+        member_reasons.suspended(one, "it failed", run(Act.SKIP, node=one), 0) for one in names
+    )
+    (concern,) = concerns_of([Blocker.of(blocker, urgent=False) for blocker in failed])
+    assert concern.remedy.startswith("peerupgrade upgrade skip n1, and likewise for n2")
+
+
 def test_nodes_that_have_died_together_form_one_group_although_their_seconds_differ():
     def dead(name, silent_s):
         last = f"last reached the store {silent_s} s ago"

@@ -125,6 +125,11 @@ def test_a_process_that_got_the_id_of_a_dead_node_is_not_taken_for_it():
     assert [one.url for one in find()] == ["http://127.0.0.1:2"]
 
 
+def test_a_node_is_found_on_a_system_that_tells_no_start_time():
+    of_process(os.getppid(), started="")
+    assert len(find()) == 1
+
+
 def test_the_file_of_a_successor_is_not_withdrawn():
     path = of_process(os.getppid())
     withdraw(path)

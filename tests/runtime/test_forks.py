@@ -87,6 +87,10 @@ def write():
     SHARED.node.run_sync(SHARED.node.collection("notes").put("a", 1))
 
 
+def register_hook():
+    SHARED.node.migration("2.0", name="late")(asyncio.sleep)
+
+
 async def snapshot(node):
     started = node._internals.connected
     return (await started.inside(node.operations.report())).snapshot
@@ -119,6 +123,12 @@ async def test_a_guard_in_a_child_holds_back_the_confirmation(make, child, is_ki
         else:
             await child(end)
         await node.wait_settled("2.0", WAIT_S)
+
+
+async def test_a_child_cannot_register_a_hook_that_would_never_run(make, child):
+    async with make():
+        with pytest.raises(ConfigError, match="registered in a forked process"):
+            await child(register_hook)
 
 
 @pytest.mark.parametrize("is_early", [False, True])

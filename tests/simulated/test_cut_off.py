@@ -2,8 +2,13 @@
 
 from random import Random
 
+import pytest
+
+from peerupgrade.core.raising.acting import DecisionKind
 from tests.sim.checks.coverage import Coverage
+from tests.sim.crashpoints import around
 from tests.sim.cut_off import CutOff
+from tests.sim.machines.kernel import Trap
 
 
 def test_no_price_changes_and_the_migration_ends():
@@ -11,3 +16,14 @@ def test_no_price_changes_and_the_migration_ends():
     for seed in range(10):
         CutOff(Random(seed), coverage).play()
     assert coverage.exercised
+
+
+@pytest.mark.parametrize("point", around(DecisionKind.VANISHED, DecisionKind.ACCOUNTED_FOR))
+def test_the_wait_survives_a_master_that_dies_while_it_begins_or_ends_it(point):
+    crashes = 0
+    for seed in range(6):
+        story = CutOff(Random(seed), Coverage())
+        story.world.traps[point] = Trap("crash", 1.0)
+        story.play()
+        crashes += story.world.sprung[point]
+    assert crashes

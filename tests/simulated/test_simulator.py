@@ -1,5 +1,6 @@
 """The random simulator: real nodes under every fault."""
 
+import json
 import os
 import signal
 import subprocess
@@ -274,6 +275,12 @@ def test_an_interrupted_campaign_leaves_no_process(send, number, status):
     finally:
         campaign.kill()
         campaign.wait()
+
+
+def test_a_campaign_prints_nothing_but_json_if_asked_to():
+    words = ("tests.sim", "sim", "--seeds", "2", "--processes", "1", "--json")
+    printed = json.loads(subprocess.check_output([sys.executable, "-m", *words], timeout=300))
+    assert (printed["seeds"], printed["failed"]) == (2, [])
 
 
 def test_a_worker_survives_signals_even_while_it_starts():

@@ -1,7 +1,9 @@
 """Steps before a raise and migrations after it, through an upgrade on a real server."""
 
 import asyncio
+import threading
 from datetime import datetime, timedelta, timezone
+from enum import Enum
 
 import pytest
 import pytest_asyncio
@@ -11,6 +13,7 @@ from peerupgrade.core.messages.effects import RunHooks
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold
 from peerupgrade.runtime.program.hook_callbacks import HookRecorder
 from tests.runtime.collections.conftest import Cluster
+from tests.support.waiting import WAIT_S, until
 
 pytestmark = pytest.mark.asyncio
 
@@ -178,13 +181,40 @@ async def test_an_old_master_saves_no_progress(cluster):
     assert (state.checkpoint, state.finished) == ('{"row":1}', 1)
 
 
+async def test_the_thread_of_a_replaced_job_writes_nothing(cluster):
+    may_write, threads = threading.Event(), []
+
+    def release(node):
+        counts = node.collection("counts")
+        counts.format("1.0")
+
+        def write_late():
+            may_write.wait(WAIT_S)
+            node.run_sync(counts.put("count", 14))
+
+        @node.while_master
+        async def count(_epoch):
+            await counts.put("count", 43)
+            threads.append(None if threads else asyncio.create_task(asyncio.to_thread(write_late)))
+
+    first = await cluster.start("a", "1.0", release)
+    await until(lambda: threads)
+    await cluster.start("b", "1.0", release)
+    await first.operations.resign()
+    await until(lambda: len(threads) > 1)
+    may_write.set()
+    with pytest.raises(RefusedError, match="has lost its lock"):
+        await threads[0]
+    assert (await first.collection("counts").get("count")).value == 43
+
+
 async def test_invalid_checkpoints_and_names_are_refused(cluster):
     node = await cluster.start("a", "1.0")
     caught = []
     before_all_dates = datetime.min.replace(tzinfo=timezone(timedelta(hours=1)))
 
     async def bad(context):
-        for checkpoint in (object(), before_all_dates, "x" * 70_000):
+        for checkpoint in (object(), before_all_dates, "x" * 70_000, Enum("Pass", "A").A):
             try:
                 await context.save(checkpoint)
             except DataError as error:
@@ -195,6 +225,7 @@ async def test_invalid_checkpoints_and_names_are_refused(cluster):
     assert "cannot be stored" in caught[0]
     assert "cannot be stored" in caught[1]
     assert "has 70002 bytes, the limit is 65536" in caught[2]
+    assert "cannot be stored" in caught[3]  # it would be read back as a number
     node.before("3.0", name="x")(bad)
     with pytest.raises(ConfigError, match="has two hooks with the name 'x'"):
         node.before("3.0", name="x")(bad)
