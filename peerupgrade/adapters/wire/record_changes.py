@@ -1,11 +1,10 @@
 """Describes changes to the cluster's state as differences, so nodes need not receive all of it.
 
 Theory of operation: during a rollout, the master writes the cluster's state (its record) several
-times for each node, and that record describes every node that is down. So once all nodes support it
-(protocol level 3), such a write broadcasts only the changed fields, with hashes that identify the
-record before and after. The progress of the rollout is one large field, so the master describes the
-changes within that field. A node whose own copy is not the record before the change cannot apply
-it, and reads the store instead.
+times for each node, and that record describes every node that is down. So such a write broadcasts
+only the changed fields, with hashes that identify the record before and after. The progress of the
+rollout is one large field, so the master describes the changes within that field. A node whose own
+copy is not the record before the change cannot apply it, and reads the store instead.
 """
 
 from __future__ import annotations
