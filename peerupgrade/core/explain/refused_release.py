@@ -40,7 +40,7 @@ def refused_release(
     if is_formed(snapshot) and (older := refused_as_old(snapshot)):
         back = rollback_remedy(older, snapshot, liveness.is_alive)
         remedy = in_words((back, fix(remedy))) if back else remedy
-        if not back and (advice := _way_back(snapshot, older)):
+        if not back and (advice := _rollback_advice(snapshot, older)):
             remedy += f"; or, to return to {older}{advice}"
     elif refused.rule == Rule.INSTALLED_BELOW_ACTING:
         remedy = "start the node again, because the acting version has been lowered since"
@@ -64,7 +64,7 @@ def release_of_workers(snapshot: FormedSnapshot) -> Version:
     return min(releases)
 
 
-def _way_back(snapshot: FormedSnapshot, older: Version) -> str:
+def _rollback_advice(snapshot: FormedSnapshot, older: Version) -> str:
     """Say what would admit an older release while members still serve with a newer one; or "".
 
     A platform keeps the newer containers until an older one is ready, so they prove nothing about

@@ -147,7 +147,7 @@ class _NeedError(Exception):
         if needed.row in history.applied_migrations:
             remedy = "Deploy again once that has run; `peerupgrade why` says what it waits for."
             if isinstance(needed.operation, REMOVALS):
-                remedy += _way_back(history, needed)
+                remedy += _rollback_advice(history, needed)
         elif needed.migration is migration:
             remedy = "Use another name, or move this operation to a later release."
             nameless = (*REMOVALS, migrations.AlterModelOptions)
@@ -169,7 +169,7 @@ class _NeedError(Exception):
         self.needed = needed
 
 
-def _way_back(history: History, removal: Postponed) -> str:
+def _rollback_advice(history: History, removal: Postponed) -> str:
     app = removal.key[0]
     node = history.graph.node_map.get(removal.key)
     if not (earlier := [one.key[1] for one in getattr(node, "parents", ()) if one.key[0] == app]):

@@ -233,12 +233,12 @@ class NodeConditions:
                 is_own = record is not None and not may_be_foreign(config.scheme, record)
                 if is_own and membership.rule == Rule.INSTALLED_BELOW_ACTING:
                     command = rollback_command(config, self._cluster)
-                    way_back = (
+                    rollback_hint = (
                         f"to return to this release, if that is still safe: {command} (with"
                         " `downgrade start` instead of `rollback` if another tool deploys members"
                         " that are not ephemeral)"
                     )
-                    error = with_rollback_hint(error, way_back)
+                    error = with_rollback_hint(error, rollback_hint)
                 trouble = f"does not serve: {error}"
             elif membership.store_failure and (config.ephemeral or membership.is_unconfirmed):
                 trouble = f"serves without its store: {membership.store_failure}"

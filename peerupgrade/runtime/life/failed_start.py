@@ -98,12 +98,16 @@ def late_rollback(
         command, lowering = _container_command(config, cluster), rollback_command(config, cluster)
     evidence = "; ".join(obstacle.evidence for obstacle in obstacles(snapshot, config.installed))
     when = " while a newer node answers commands" if _is_local(config) else ""
-    way_back = f"to return to this release{when}, run: {command}"
+    rollback_hint = f"to return to this release{when}, run: {command}"
     if evidence and (advice := conversion_advice(snapshot, config.installed, lowering)):
-        way_back = f"to return to this release, {advice} (without that, it is unsafe: {evidence})"
+        rollback_hint = (
+            f"to return to this release, {advice} (without that, it is unsafe: {evidence})"
+        )
     elif evidence:
-        way_back = f"`{command}` would admit this release, but is refused as unsafe: {evidence}"
-    return with_rollback_hint(error, way_back)
+        rollback_hint = (
+            f"`{command}` would admit this release, but is refused as unsafe: {evidence}"
+        )
+    return with_rollback_hint(error, rollback_hint)
 
 
 def start_over_hint(rule: str, settings: Settings) -> str:

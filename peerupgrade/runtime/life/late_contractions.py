@@ -42,7 +42,7 @@ async def read_contraction_limits(
     return contraction_limits(reply.snapshot, database.name, database.fingerprint)
 
 
-class CatchingUp:
+class LateContractions:
     """Watches the databases of one lifetime of a node."""
 
     def __init__(self, connected: ConnectedNode, databases: Sequence[Database]) -> None:
