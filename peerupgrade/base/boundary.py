@@ -15,8 +15,7 @@ import asyncio
 import signal
 import threading
 import traceback
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ContextDecorator
 
 from peerupgrade.base.wording.foreign_text import message_of
 
@@ -25,20 +24,26 @@ class CallbackError(Exception):
     """A function of the program has raised something that is not an `Exception`."""
 
 
-@contextmanager
-def boundary(*, may_exit: bool = False) -> Iterator[None]:
+class boundary(ContextDecorator):  # noqa: N801 - it is used like a function, as `suppress` is
     """Run a function of the program, and let it fail only with an `Exception`.
 
     With `may_exit`, it may call `sys.exit`, as a restart step does. Python allows that only in the
     main thread.
+
+    This is a class because every record passes it, and a generator is slower.
     """
-    try:
-        yield
-    except BaseException as error:
+
+    def __init__(self, *, may_exit: bool = False) -> None:
+        self._may_exit = may_exit
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         # A `CancelledError` or the like from a callback would end the node's task that has called
         # it.
-        if _passes(error, may_exit=may_exit):  # mutant: boundary
-            raise
+        if error is None or _passes(error, may_exit=self._may_exit):  # mutant: boundary
+            return
         what = message_of(error, repr) or type(error).__name__
         raise CallbackError(f"it raised {what}") from error
 
