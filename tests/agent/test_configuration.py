@@ -497,7 +497,7 @@ def test_a_wrong_variable_is_named(run, started, monkeypatch, variable, text):
             ("--name", "n1", "--installed", "1.0", "--installed-command", "x"),
             "installed and installed_command are alternatives",
         ),
-        ((*REQUIRED, "--labels", "rack"), "--labels is 'rack': give KEY=VALUE"),
+        ((*REQUIRED, "--labels", "rack"), "is not a list of pairs, because of 'rack'"),
         ((*REQUIRED, "--config", "no.toml"), "cannot read no.toml: No such file"),
         ((*REQUIRED, "--token-file", "no"), "cannot read token_file no: No such file"),
         (

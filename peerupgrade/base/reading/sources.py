@@ -102,10 +102,10 @@ def pairs(words: Iterable[str], where: str, *, hidden: bool = False) -> dict[str
     for word in words:
         key, equals, value = word.partition("=")
         if not key or not equals:
-            if hidden:
-                hint = 'give KEY=VALUE, or KEY="VALUE" if the value has spaces'
-                raise ConfigError(f"{where} has a word that is not a pair", hint=hint)
-            raise ConfigError(f"{where} is {word!r}", hint="give KEY=VALUE")
+            raise ConfigError(
+                f"{where} is not a list of pairs" + ("" if hidden else f", because of {word!r}"),
+                hint='give KEY=VALUE, or KEY="VALUE" if the value has spaces',
+            )
         by_key[key] = value
     return by_key
 
