@@ -119,8 +119,10 @@ def refusal(
     label = f'release, phase = "{name}"'
     listing = "" if release else f' Append "{name}" to `changes` for that.'
     forms = (
-        "let this release write the old and the new columns, and move the fill to a revision of its"
-        f' own with `{label}, "contract"`, which runs once the previous release is gone.'
+        "let this release write the old and the new columns, and move the fill, with any NOT NULL"
+        f' that needs it, to a revision of its own with `{label}, "contract"`, which runs once the'
+        f" previous release is gone. If this release writes values to {new.column} that the fill"
+        f" would not compute, keep them with `WHERE {new.column} IS NULL`."
     )
     if old := fill.original:
         forms = (

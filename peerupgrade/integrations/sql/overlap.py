@@ -86,7 +86,8 @@ class Overlap:
             later = {name for one in self._at_once[number:] for name in self._footprint(one).added}
             removed = copies.given_up(own) | own.lost
             if own.has_branches and self._can_watch(own):  # only running it shows what it removes
-                removed -= {name for name in own.lost if name.table not in self._before.views}
+                seen = own.lost | _dropped_columns(own)
+                removed -= {name for name in seen if name.table not in self._before.views}
             names = {
                 name
                 for name in removed
@@ -127,7 +128,9 @@ class Overlap:
             sa.event.remove(connection, "before_cursor_execute", note)
         after = Tables.read(connection, self._words, before)
         done = sql_footprint(sent)
-        if names := {one for one in earlier.beyond(after) if one in before}:
+        # The catalog does not show a column whose name was used again, but the statements do.
+        dropped = {one for one in _dropped_columns(done) if one in earlier}
+        if names := {one for one in earlier.beyond(after) | dropped if one in before}:
             self._refuse_removal(script, done, names)
         # The helpers write their columns, too. Where the source shows a write, it has been judged.
         if not own.uses_helpers:
@@ -141,7 +144,7 @@ class Overlap:
             return
         deploy = [done if one is script else self._footprint(one) for one in self._at_once]
         form = safe_form(names, done, deploy, self._before, _release(script))
-        what = " and ".join(map(str, sorted(names)[:3])) or "something whose name it computes"
+        what = ", ".join(map(str, sorted(names))) or "something whose name it computes"
         unused = "" if _phase(script) else " If no running release uses it, write `phase = None`."
         raise ConfigError(
             f"revision {script.revision} removes {what} at once, but {reason}",
@@ -166,6 +169,10 @@ class Overlap:
     def _is_waived(self, fill: fills.Fill) -> bool:
         names = (fill.column, *fill.sources)
         return any(Waivers.of(one).may_lose(name) for one in self._pending for name in names)
+
+
+def _dropped_columns(revision: Footprint) -> set[Name]:
+    return {name for name in copies.given_up(revision) if name.column}
 
 
 def _phase(script: Script) -> str:

@@ -237,6 +237,20 @@ def test_the_safe_forms_keep_a_late_write(used, form):
     assert used.sql("SELECT cents FROM account ORDER BY id") == [(700,), (800,)]
 
 
+def test_the_safe_form_keeps_a_value_that_the_fill_would_not_compute(used):
+    used.add("move", ADD, FILL)
+    with pytest.raises(ConfigError) as refusal:
+        used.upgrade()
+    used.head, label = "first", line_in(refusal, 'release, phase = "cents", "contract')
+    used.add("move", ADD)
+    used.add("fill", f"{FILL} {line_in(refusal, 'WHERE')}", top=label)
+    used.upgrade()
+    used.sql("INSERT INTO account (id, euros, cents) VALUES (2, 8, 850)")
+    used.sql("DELETE FROM peerupgrade_fence")
+    used.finish()
+    assert used.sql("SELECT cents FROM account ORDER BY id") == [(700,), (850,)]
+
+
 def test_a_trigger_or_a_new_table_excuses_a_fill(used):
     trigger = f"CREATE TRIGGER sync AFTER INSERT ON account BEGIN {FILL} WHERE id = NEW.id; END"
     used.add(
@@ -284,6 +298,23 @@ def test_a_removal_in_a_branch_counts_only_if_it_runs(used, dialect_name):
     with nullcontext() if dialect_name == "sqlite" else pytest.raises(ConfigError, match="removes"):
         used.upgrade()
     assert "fax" in used.columns()
+
+
+@postgresql
+@pytest.mark.parametrize(("dialect_name", "name"), [("sqlite", "euros"), ("postgresql", "fax")])
+def test_a_reused_name_in_a_branch_counts_only_if_it_runs(used, dialect_name, name):
+    reuse = f"{DROP}; op.add_column('account', sa.Column('fax', sa.Integer))"
+    branches = f"if op.get_bind().dialect.name == {dialect_name!r}: {reuse}", f"else: {DROP_EUROS}"
+    used.add("drop", *branches)
+    with pytest.raises(ConfigError, match=rf"removes account\.{name} at once"):
+        used.upgrade()
+    assert used.columns() == {"euros", "fax"}
+
+
+def test_a_refusal_names_all_that_its_waiver_would_remove(used):
+    used.add("drop", DROP, DROP_EUROS, "op.drop_column('other', 'rate')", "DROP TABLE other")
+    with pytest.raises(ConfigError, match=r"account\.euros, account\.fax, other, other\.rate at"):
+        used.upgrade()
 
 
 @pytest.mark.parametrize("refused", ["fill", "reused name", "removal"])
