@@ -187,6 +187,7 @@ def test_the_safe_form_of_the_refusal_misses_no_write(is_split, is_package):
     first, rest = (then(FIRST, NEW), [COPY]) if is_split else (FIRST, [NEW, COPY, required])
     running()
     refusal, attributes = refusal_of(then(first, *rest)), {}
+    assert refusal.index("needs the filled values") < refusal.index("add three lines")
     if not is_package:
         exec(
             dedent(re.search(r" +stage = .*\n.*", refusal[refusal.index("class M") :])[0]),
@@ -210,7 +211,7 @@ def test_no_safe_form_is_shown_that_would_postpone_the_new_column():
     both = m.RunSQL(["ALTER TABLE club_item ADD new text", BY_SQL.sql], state_operations=[NEW])
     refusal = refusal_of(then(running(), both))
     assert "a migration that adds no column" in refusal
-    assert "safe form" not in refusal
+    assert "add three lines" not in refusal
 
 
 def test_code_that_copies_nothing_is_accepted_with_the_printed_setting():

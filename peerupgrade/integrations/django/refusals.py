@@ -35,6 +35,7 @@ def refusal_of(deploy: Deploy, connection: Any, due: Sequence[Any]) -> Iterator[
     if late and can_wait_instead(connection, due, late):
         yield from _safe_form(late)
     if denials := {one.hazard.denial for one in findings} - {""}:
+        yield "Code counts as a copy if it names those fields, or calls what cannot be searched."
         yield "Does that code copy the data? Read each migration that is named above. If none does,"
         yield "say so in your settings. The deploy then proceeds as any other:"
         yield "  MIGRATION_DOES_NOT_COPY = ["
@@ -57,22 +58,24 @@ def refusal_of(deploy: Deploy, connection: Any, due: Sequence[Any]) -> Iterator[
 
 def _safe_form(migrations: Sequence[Any]) -> Iterator[str]:
     change = re.sub(r"[^a-z0-9]+", "-", f"fill-{migrations[0]}".lower())[:40].rstrip("-")
+    # The condition comes first, because a package's code cannot be changed to meet it.
+    yield "If the new release needs the filled values from its start, as that of a package usually"
+    yield "does, stop the old release, and run plain `migrate`. Otherwise the fill can wait until"
+    yield "the old release is gone, and the bake time is over."
     for migration in migrations:
         file = getattr(sys.modules.get(type(migration).__module__), "__file__", migration)
-        yield f"The safe form of {migration} has three more lines in {file}:"
+        yield f"To let {migration} wait, add three lines to {file}:"
         yield "  from syzygy import Stage"
         yield "  class Migration(migrations.Migration):"
         yield f"      stage = Stage.{AFTER}"
         yield f'      release = "{change}"'
-    yield "For a migration of a package, add this to your settings instead:"
+    yield "For a package that works without those values, add this to your settings instead:"
     yield from _override(migrations, AFTER)
     yield "and give those three lines to a migration of your own that depends on it, with"
     yield "  operations = [migrations.RunPython(migrations.RunPython.noop)]"
     yield "In both cases, append this change to the settings of your node. Without it, a rollback"
     yield "after the copy would be allowed, and would write only the old field:"
     yield f'  changes=[..., "{change}"]'
-    yield "If the new release cannot do without the filled values, stop the old release, and run"
-    yield "plain `migrate`."
 
 
 def _override(migrations: Iterable[Any], stage: str) -> Iterator[str]:
