@@ -379,7 +379,7 @@ async def test_the_guide_is_public_and_loads_nothing():
     async with TestClient(TestServer(app)) as browser:
         for path, link in (
             ("/guide", 'href="guide/store"'),
-            ("/guide/store", 'href="deploy#protocol-levels"'),
+            ("/guide/store", 'href="concepts#raises"'),
         ):
             response = await browser.get(path)
             assert (response.status, response.content_type) == (200, "text/html")
