@@ -16,6 +16,7 @@ from peerupgrade.errors import ExitCode
 from tests.support.fork_server import Command
 from tests.support.parsing import parse_repetitions_once
 from tests.support.process import send_signal
+from tests.support.system import all_processes
 from tests.support.waiting import eventually
 
 COMMAND = (sys.executable, "-P", "-m", "peerupgrade")  # -P: found by PYTHONPATH alone
@@ -214,7 +215,7 @@ class Agents:
             process.kill()
             process.wait()
         own = str(self.directory / "state")
-        for process in psutil.process_iter(["environ"]):  # what agents that were killed had started
+        for process in all_processes(["environ"]):  # what agents that were killed had started
             if (process.info["environ"] or {}).get("XDG_STATE_HOME") == own:
                 with suppress(psutil.NoSuchProcess):
                     process.kill()

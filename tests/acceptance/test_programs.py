@@ -14,6 +14,7 @@ import pytest
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
 from tests.acceptance.agents import eventually
+from tests.support.system import all_processes
 
 pytestmark = [
     pytest.mark.asyncio,
@@ -151,7 +152,7 @@ def installers(agents):
     """Return the installers that run now."""
     mark = str(agents.directory / "installer")
     found = []
-    for process in psutil.process_iter(["cmdline", "status"]):
+    for process in all_processes(["cmdline", "status"]):
         line = process.info["cmdline"] or []
         if len(line) == 2 and line[1] == mark and process.info["status"] != psutil.STATUS_ZOMBIE:
             found.append(process.pid)

@@ -17,7 +17,7 @@ from peerupgrade.agent.commands import descendants as module
 from peerupgrade.agent.commands.command_runs import StepPrograms, ask_program
 from peerupgrade.agent.commands.descendants import Descendants
 from peerupgrade.errors import ConfigError, TimeLimitError
-from tests.support.system import is_alive
+from tests.support.system import all_processes, is_alive
 from tests.support.waiting import until
 
 linux = pytest.mark.skipif(sys.platform != "linux", reason="/proc shows what a program started")
@@ -277,7 +277,7 @@ async def test_a_daemon_prints_after_the_agent_is_gone(tmp_path, rest):
 @pytest.mark.asyncio
 async def test_a_daemon_of_a_query_prints_later_and_nothing_outlasts_it(tmp_path, monkeypatch):
     def started():
-        found = (one.info["environ"] or {} for one in psutil.process_iter(["environ"]))
+        found = (one.info["environ"] or {} for one in all_processes(["environ"]))
         return any(variables.get("STARTED_BY") == str(tmp_path) for variables in found)
 
     monkeypatch.setenv("STARTED_BY", str(tmp_path))

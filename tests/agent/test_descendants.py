@@ -34,8 +34,8 @@ def start(tmp_path, monkeypatch):
 
 
 def delay_searches(monkeypatch, wait):
-    search = psutil.process_iter
-    monkeypatch.setattr(psutil, "process_iter", lambda *fields: (wait(), search(*fields))[1])
+    search = module._processes
+    monkeypatch.setattr(module, "_processes", lambda pids: (wait(), search(pids))[1])
 
 
 @pytest.mark.parametrize("grace_s", [0, 60])
@@ -69,3 +69,19 @@ async def test_a_process_is_asked_to_stop_only_once(start, tmp_path):
     await descendants.end(grace_s=1)
     await process.wait()
     assert (tmp_path / "asked").read_text() == "stop\n"
+
+
+async def test_a_process_is_killed_although_an_earlier_one_had_its_id(start):
+    descendants, process, pid = await start(
+        "setsid -f sh -c 'echo $$ >pid; exec sleep 200'; sleep 200"
+    )
+    # The system reuses an id only after thousands of others, so date the cached process back.
+    psutil.process_iter.cache_clear()
+    cached = next(one for one in list(psutil.process_iter()) if one.pid == pid)
+    cached._ident = (pid, 0.0)
+    try:
+        descendants.kill()
+        await until(lambda: not is_alive(pid))
+    finally:
+        await descendants.end()
+        await process.wait()

@@ -19,6 +19,7 @@ from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from tests.agent.test_supervisor import Away
 from tests.support.activation import RUN_ACTIVATED
+from tests.support.system import all_processes
 from tests.support.waiting import eventually, until
 
 pytestmark = [
@@ -72,7 +73,7 @@ class Service:
     @property
     def processes(self):
         """The running processes of all releases."""
-        listing = (one.info for one in psutil.process_iter(["pid", "cmdline", "environ", "status"]))
+        listing = (one.info for one in all_processes(["pid", "cmdline", "environ", "status"]))
         own = str(self.program._acting_file)
         return [
             one["pid"]

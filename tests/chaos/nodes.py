@@ -25,6 +25,7 @@ from tests.chaos.journal import Journal, now_s
 from tests.chaos.release import read_installed, write_installed
 from tests.chaos.servers import url_of
 from tests.support.process import Process
+from tests.support.system import all_processes
 
 WORKER = Path(__file__).with_name("worker.py")
 TELL = Path(__file__).with_name("tell.py")
@@ -312,7 +313,7 @@ class AgentPlace(Place):
 
     def lose_machine(self):
         arguments = {str(self.files), str(self.software)}  # of its program and its installation
-        for process in psutil.process_iter(["cmdline"]):
+        for process in all_processes(["cmdline"]):
             if arguments.intersection(process.info["cmdline"] or []):
                 with suppress(psutil.NoSuchProcess):
                     process.kill()

@@ -14,6 +14,7 @@ from pathlib import Path
 import psutil
 
 from peerupgrade.adapters.embedded.address import free_port
+from tests.support.system import all_processes
 
 # These run until they are stopped, so each gets a terminal of its own.
 _FOREGROUND = re.compile(
@@ -106,7 +107,7 @@ class Reader:
 
     def __exit__(self, *_):
         own = str(self.directory / "run")
-        for process in psutil.process_iter(["environ", "cwd"]):
+        for process in all_processes(["environ", "cwd"]):
             is_own = (process.info["environ"] or {}).get("XDG_RUNTIME_DIR") == own
             # Redis overwrites its environment.
             if is_own or (process.info["cwd"] or "").startswith(str(self.directory)):

@@ -22,7 +22,7 @@ import os
 import signal
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from math import inf
 from pathlib import Path
@@ -89,7 +89,7 @@ class Descendants:
     def _alive(self) -> list[psutil.Process]:
         found = [*_in_cgroup(self._cgroup), *filter(psutil.Process.is_running, self._known)]
         children = defaultdict[int, list[psutil.Process]](list)
-        for process in psutil.process_iter():
+        for process in _processes(psutil.pids()):
             with suppress(psutil.Error, OSError):
                 children[process.ppid()].append(process)
             with suppress(psutil.Error, OSError):
@@ -216,13 +216,22 @@ def _session(process: psutil.Process) -> int | None:
         return None
 
 
+def _processes(pids: Iterable[int]) -> Iterator[psutil.Process]:
+    """Yield the processes that have these ids now.
+
+    `psutil.process_iter` would not do. It caches a process until its next call, and if the system
+    has reused the id by then, the new process can be neither signalled nor asked for its parent.
+    """
+    for pid in pids:
+        with suppress(psutil.Error):
+            yield psutil.Process(pid)
+
+
 def _in_cgroup(group: Path | None) -> Iterator[psutil.Process]:
     if group is None:
         return
     with suppress(OSError):
-        for pid in (group / "cgroup.procs").read_text("ascii").split():
-            with suppress(psutil.NoSuchProcess):
-                yield psutil.Process(int(pid))
+        yield from _processes(map(int, (group / "cgroup.procs").read_text("ascii").split()))
 
 
 def _own_cgroup() -> Path | None:

@@ -11,6 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tests.support.system import all_processes
 from tests.support.waiting import wait_until
 
 MISTAKES = {
@@ -149,7 +150,7 @@ def test_ctrl_c_leaves_no_process_and_no_file(tmp_path):
     temporary.mkdir()
 
     def processes():
-        every = psutil.process_iter(["environ"])
+        every = all_processes(["environ"])
         return [one for one in every if (one.info["environ"] or {}).get("TMPDIR") == str(temporary)]
 
     check = "(setsid sleep 600 &); touch $TMPDIR/../begun; sleep 600"
