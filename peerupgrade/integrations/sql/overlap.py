@@ -132,10 +132,19 @@ class Overlap:
         dropped = {one for one in _dropped_columns(done) if one in earlier}
         if names := {one for one in earlier.beyond(after) | dropped if one in before}:
             self._refuse_removal(script, done, names)
-        # The helpers write their columns, too. Where the source shows a write, it has been judged.
-        if not own.uses_helpers:
-            new = {one for one in after.beyond(before) if one.column not in {"", *own.assigned}}
-            self._refuse_fills(script, done, new)
+        if not own.uses_helpers:  # the statements of a helper would look like a fill
+            self._recheck_fills(script, done, after.beyond(before))
+
+    def _recheck_fills(self, script: Script, done: Footprint, added: set[Name]) -> None:
+        """Refuse a fill that `check` could not see, now that the catalog shows what is `added`."""
+        own = self._footprint(script)
+        helping = [one for one in map(self._footprint, self._at_once) if one.uses_helpers]
+        # A trigger of `replace_column` passes later writes on to the column that it has added.
+        synced = {name for one in helping for name in added - one.added if one.mentions(name)}
+        new = {name for name in added - synced if name.column}
+        # Only the source shows from where Python code takes the values that it writes.
+        self._refuse_fills(script, own, new)
+        self._refuse_fills(script, done, {name for name in new if name.column not in own.assigned})
 
     def _refuse_removal(self, script: Script, done: Footprint, names: set[Name]) -> None:
         """Refuse the removal of `names`, which are empty if the source does not show them."""

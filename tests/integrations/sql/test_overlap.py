@@ -19,6 +19,7 @@ DROP = "op.drop_column('account', 'fax')"
 ADD = "op.add_column('account', sa.Column('cents', sa.BigInteger))"
 FILL = "UPDATE account SET cents = euros * 100"
 TABLE = "t = sa.table('account', *map(sa.column, ['id', 'euros', 'cents']))"
+COMPUTED = f"{TABLE}; op.execute(t.update().values(cents=t.c.euros * 100))"
 EACH = "for row in op.get_bind().execute(sa.text('SELECT {} FROM account')).all(): op.execute({})"
 ONE_ROW = "sa.text('UPDATE account SET cents = :c WHERE id = :id').bindparams(c=5, id=row[0])"
 HIDDEN = "eval('op.execute')({!r}[::-1])"  # the source shows as little as an import would
@@ -139,7 +140,7 @@ def test_no_label_is_offered_that_would_postpone_more_than_a_removal(used, lines
         ("UPDATE account SET cents = 1 WHERE fax = 'admin'", False),
         (f"{TABLE}; op.execute(t.update().where(t.c.euros > 5).values(cents=1))", False),
         (f"{FILL} WHERE euros IS NOT NULL", True),
-        (f"{TABLE}; op.execute(t.update().values(cents=t.c.euros * 100))", True),
+        (COMPUTED, True),
         (EACH.format("id, euros", ONE_ROW), True),
     ],
 )
@@ -195,7 +196,7 @@ async def test_the_store_confirms_that_the_last_member_has_left(project, tmp_pat
         (FILL, True),
         ("UPDATE account SET fax = coalesce(fax, ''), cents = (SELECT rate FROM other)", True),
         ("UPDATE account SET cents = 1 WHERE euros > 5", True),
-        (f"{TABLE}; op.execute(t.update().values(cents=t.c.euros * 100))", True),
+        (COMPUTED, True),
         (f"{TABLE}; op.execute(t.update().where(t.c.euros > 5).values(cents=1))", True),
         (EACH.format("id, euros", ONE_ROW), True),
         (EACH.format("*", ONE_ROW), True),
@@ -289,6 +290,40 @@ def test_what_the_source_does_not_show_is_rolled_back(used, statement, problem):
     with pytest.raises(ConfigError, match=f"revision hidden {problem}"):
         used.upgrade()
     assert used.columns() == {"euros", "fax"}
+
+
+@postgresql
+@pytest.mark.parametrize("is_apart", [False, True])
+@pytest.mark.parametrize("fill", [COMPUTED, EACH.format("id, euros", ONE_ROW)])
+def test_a_fill_is_refused_if_only_the_catalog_shows_its_column(used, fill, is_apart):
+    add = HIDDEN.format("ALTER TABLE account ADD cents bigint"[::-1])
+    if is_apart:
+        used.add("add", add)
+    used.add("fill", *[add] * (not is_apart), fill)
+    with pytest.raises(ConfigError, match=r"fills the new column account\.cents") as refusal:
+        used.upgrade()
+    assert used.columns() == {"euros", "fax"}
+    used.append(re.search(r"lossy = \[.*\]", str(refusal.value))[0])
+    used.upgrade()
+
+
+@postgresql
+@pytest.mark.parametrize("fill", [FILL, COMPUTED])
+def test_a_column_that_replace_column_keeps_in_step_may_be_filled(used, fill):
+    replace = "replace_column('account', 'euros', 'cents', up='euros * 100', down='cents / 100')"
+    used.add("replace", replace, expand="cents")
+    used.add("fill", fill)
+    used.upgrade()
+    used.sql("INSERT INTO account (id, euros) VALUES (2, 8)")
+    assert used.sql("SELECT cents FROM account ORDER BY id") == [(700,), (800,)]
+
+
+@postgresql
+def test_a_helper_excuses_no_fill_of_a_column_that_is_added_beside_it(used):
+    used.add("add", ADD, "remove_column('account', 'fax')", expand="cents")
+    used.add("fill", HIDDEN.format(FILL[::-1]))
+    with pytest.raises(ConfigError, match=r"fills the new column account\.cents"):
+        used.upgrade()
 
 
 @postgresql
