@@ -90,7 +90,8 @@ def _assignments(statement: str, table: str, column: str) -> Iterator[tuple[str,
             if part[0] != ",":
                 break
     for target, _, value in (item.partition("=") for item in items):
-        if column in re.findall(r"\w+", target):
+        # To try a write, `replace_column` sets each column to itself, which fills nothing.
+        if column in re.findall(r"\w+", target) and value.strip() != column:
             yield value.strip(), f"{found[1]} {text[start:]}"
 
 

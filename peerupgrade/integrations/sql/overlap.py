@@ -22,8 +22,10 @@ import sqlalchemy as sa
 from peerupgrade.base.reading.footprint import Footprint, Name, sql_footprint
 from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql import copies, fills
+from peerupgrade.integrations.sql.columns import work
 from peerupgrade.integrations.sql.columns.waivers import Waivers
 from peerupgrade.integrations.sql.labels import CONTRACT, footprint_of, is_labelled, label
+from peerupgrade.integrations.sql.ledger import Ledger
 from peerupgrade.integrations.sql.removal_forms import safe_form
 from peerupgrade.integrations.sql.table_locks import limited
 from peerupgrade.integrations.sql.tables import Tables
@@ -132,16 +134,15 @@ class Overlap:
         dropped = {one for one in _dropped_columns(done) if one in earlier}
         if names := {one for one in earlier.beyond(after) | dropped if one in before}:
             self._refuse_removal(script, done, names)
-        if not own.uses_helpers:  # the statements of a helper would look like a fill
-            self._recheck_fills(script, done, after.beyond(before))
+        if added := {name for name in after.beyond(before) if name.column}:
+            self._recheck_fills(script, done, added)
 
     def _recheck_fills(self, script: Script, done: Footprint, added: set[Name]) -> None:
         """Refuse a fill that `check` could not see, now that the catalog shows what is `added`."""
         own = self._footprint(script)
-        helping = [one for one in map(self._footprint, self._at_once) if one.uses_helpers]
         # A trigger of `replace_column` passes later writes on to the column that it has added.
-        synced = {name for one in helping for name in added - one.added if one.mentions(name)}
-        new = {name for name in added - synced if name.column}
+        changes = work.in_progress(Ledger.read(self._connection))
+        new = added - {change.new_name for _, change in changes}
         # Only the source shows from where Python code takes the values that it writes.
         self._refuse_fills(script, own, new)
         self._refuse_fills(script, done, {name for name in new if name.column not in own.assigned})

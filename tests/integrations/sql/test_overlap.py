@@ -20,6 +20,7 @@ ADD = "op.add_column('account', sa.Column('cents', sa.BigInteger))"
 FILL = "UPDATE account SET cents = euros * 100"
 TABLE = "t = sa.table('account', *map(sa.column, ['id', 'euros', 'cents']))"
 COMPUTED = f"{TABLE}; op.execute(t.update().values(cents=t.c.euros * 100))"
+REPLACE_FAX = "replace_column('account', 'fax', 'phone')"
 EACH = "for row in op.get_bind().execute(sa.text('SELECT {} FROM account')).all(): op.execute({})"
 ONE_ROW = "sa.text('UPDATE account SET cents = :c WHERE id = :id').bindparams(c=5, id=row[0])"
 HIDDEN = "eval('op.execute')({!r}[::-1])"  # the source shows as little as an import would
@@ -220,9 +221,11 @@ def test_a_new_column_is_not_filled_beside_the_previous_release(used, line, is_r
 
 
 @pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
-@pytest.mark.parametrize("form", ["expand", "contract"])
-def test_the_safe_forms_keep_a_late_write(used, form):
-    used.add("move", ADD, FILL)
+@pytest.mark.parametrize(
+    ("form", "fill"), [("expand", FILL), ("contract", FILL), ("contract", COMPUTED)]
+)
+def test_the_safe_forms_keep_a_late_write(used, form, fill):
+    used.add("move", ADD, fill)
     with pytest.raises(ConfigError) as refusal:
         used.upgrade()
     used.head, label = "first", line_in(refusal, f'release, phase = "cents", "{form}')
@@ -230,7 +233,7 @@ def test_the_safe_forms_keep_a_late_write(used, form):
         used.add("move", line_in(refusal, "replace_column"), top=label)
     else:
         used.add("move", ADD)
-        used.add("fill", FILL, top=label)
+        used.add("fill", fill, top=label)
     used.upgrade()
     used.sql("INSERT INTO account (id, euros) VALUES (2, 8)")
     used.sql("DELETE FROM peerupgrade_fence")
@@ -319,11 +322,22 @@ def test_a_column_that_replace_column_keeps_in_step_may_be_filled(used, fill):
 
 
 @postgresql
-def test_a_helper_excuses_no_fill_of_a_column_that_is_added_beside_it(used):
-    used.add("add", ADD, "remove_column('account', 'fax')", expand="cents")
-    used.add("fill", HIDDEN.format(FILL[::-1]))
+@pytest.mark.parametrize("is_apart", [False, True])
+@pytest.mark.parametrize("helper", ["remove_column('account', 'fax')", REPLACE_FAX])
+def test_a_helper_excuses_no_fill_of_a_column_that_is_added_beside_it(used, helper, is_apart):
+    fill = HIDDEN.format(FILL[::-1])
+    used.add("add", ADD, helper, *[fill] * (not is_apart), expand="cents")
+    if is_apart:
+        used.add("fill", fill)
     with pytest.raises(ConfigError, match=r"fills the new column account\.cents"):
         used.upgrade()
+
+
+@postgresql
+def test_the_trial_writes_of_a_helper_are_no_fill(used):
+    used.sql("ALTER TABLE account ADD account text")  # each trial write names the table
+    used.change(ADD, REPLACE_FAX)
+    assert {"cents", "phone"} <= used.columns()
 
 
 @postgresql
