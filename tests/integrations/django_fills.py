@@ -24,6 +24,7 @@ from tests.integrations.django_operations import (
     NO_DEFAULT,
     NO_FAX,
     NOTHING,
+    SQUASHES,
     add,
     items,
     update,
@@ -301,9 +302,12 @@ def test_sql_may_drop_what_an_earlier_release_has_stopped_using():
     assert not deploys.deploy(then(unused, m.RunSQL("ALTER TABLE club_item DROP fax")))
 
 
-def test_a_squashed_copy_waits_as_its_original_does():
+@pytest.mark.parametrize("times", SQUASHES)
+def test_a_squashed_copy_waits_as_its_original_does(times):
     parts = then(then(FIRST, NEW), COPY, stage=LATE)
     squashed = then(parts, NEW, COPY, replaces=list(parts)[1:], dependencies=list(FIRST))
+    if times == 2:
+        squashed = then(squashed, NEW, COPY, replaces=list(squashed)[-1:], dependencies=list(FIRST))
     release = then(squashed, add(models.TextField(null=True), "later"))
     running()
     assert not deploys.deploy(release)

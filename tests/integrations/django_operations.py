@@ -299,11 +299,17 @@ def test_a_release_does_not_finish_what_a_later_one_has_overtaken(old):
     assert items(later).update(size=None)
 
 
-def test_a_removal_survives_being_squashed(old):
+SQUASHES = [1, 2] if django.VERSION >= (6,) else [1]  # earlier ones cannot squash a squash
+
+
+@pytest.mark.parametrize("times", SQUASHES)
+def test_a_removal_survives_being_squashed(old, times):
     removal = then(FIRST, NO_FAX)
     deploys.deploy(removal)
     operations = [one for migration in removal.values() for one in migration.operations]
     squashed = then(removal, *operations, replaces=list(removal), dependencies=[])
+    if times == 2:
+        squashed = then(squashed, *operations, replaces=list(squashed)[-1:], dependencies=[])
     release = then(squashed, add(models.IntegerField(default=1)))
     assert not deploys.roll_out(FIRST, release)
     deploys.finish(release)

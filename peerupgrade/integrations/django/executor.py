@@ -13,7 +13,7 @@ from django.db.migrations.executor import MigrationExecutor
 
 from peerupgrade.integrations.django.defaults import keeping_defaults
 from peerupgrade.integrations.django.hazards import how_to_move
-from peerupgrade.integrations.django.history import History
+from peerupgrade.integrations.django.history import History, key_of
 from peerupgrade.integrations.django.lock_waits import LockWaits
 from peerupgrade.integrations.django.orphans import clear_orphans
 from peerupgrade.integrations.django.planning import Deploy, plan_deploy
@@ -49,6 +49,7 @@ class Executor(MigrationExecutor):
         self.loader = History(connection)
         self._occasion, self._is_fake, self._warn = occasion, is_fake, warn
         self._deploy = Deploy()
+        self._unrecorded: Any = None  # the migration that is being applied
 
     def migration_plan(self, targets: Any, clean_start: bool = False) -> Any:
         """Return Django's plan. Before a deploy, postpone operations in it, and name its hazards.
@@ -125,6 +126,7 @@ class Executor(MigrationExecutor):
 
     def apply_migration(self, state: Any, migration: Any, **options: bool) -> Any:
         """Apply a migration, and explain its failure if it creates a table that is in use."""
+        self._unrecorded = migration
         try:
             # Django changes the state in place, so each attempt needs its own.
             apply = super().apply_migration
@@ -137,12 +139,18 @@ class Executor(MigrationExecutor):
                     problem = f"{migration} creates the table {table}, which exists already."
                     raise CommandError(f"{problem} {how_to_move(table)}") from error
             raise
+        finally:
+            self._unrecorded = None
 
-    def record_migration(self, migration: Any) -> None:
-        """Record a migration, and delete the outdated rows that a failed attempt may have left."""
-        waiting = [one.row[1] for one in migration.operations if isinstance(one, Postponed)]
-        self._rows(migration).exclude(app=f"{ROW_PREFIX}{migration}", name__in=waiting).delete()
-        super().record_migration(migration)
+    def record_migration(self, *args: Any, **options: Any) -> None:
+        """Record a migration, and delete the outdated rows that a failed attempt may have left.
+
+        The arguments differ between releases of Django. Django 6 also calls this to take one back.
+        """
+        if (migration := self._unrecorded) is not None:
+            waiting = [one.row[1] for one in migration.operations if isinstance(one, Postponed)]
+            self._rows(migration).exclude(app=f"{ROW_PREFIX}{migration}", name__in=waiting).delete()
+        super().record_migration(*args, **options)
 
     def unapply_migration(self, state: Any, migration: Any, **options: bool) -> Any:
         """Take a migration back, so that none of its operations waits any longer."""
@@ -157,5 +165,5 @@ class Executor(MigrationExecutor):
         return LockWaits(self.connection, migration, self._warn).run(work)
 
     def _rows(self, migration: Any) -> Any:
-        names = [str(migration), *map(".".join, migration.replaces)]
+        names = map(".".join, [key_of(migration), *self.loader.replaced_by(migration)])
         return self.recorder.migration_qs.filter(app__in=[ROW_PREFIX + name for name in names])

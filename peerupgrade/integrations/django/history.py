@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from typing import Any
 
@@ -63,9 +63,21 @@ class History(MigrationLoader):
                     one.run_before = _replaced(one.run_before, key, parts)
 
     def parts_of(self, squashed: Any) -> list[Any]:
-        """Return the migrations that a squashed one replaces, if this release has all of them."""
+        """Return the migrations that a squashed one replaces, if this release has all of them.
+
+        From Django 6 on, these can be squashed themselves. They then give way to their own parts.
+        """
         parts = [self.disk_migrations.get(tuple(part)) for part in squashed.replaces]
-        return parts if all(parts) else []
+        if not all(parts):
+            return []
+        return [one for part in parts for one in self.parts_of(part) or [part]]
+
+    def replaced_by(self, squashed: Any) -> Iterator[Key]:
+        """Yield all that a migration replaces, also indirectly, and also if its file is deleted."""
+        for app, name in squashed.replaces:
+            yield app, name
+            if part := self.disk_migrations.get((app, name)):
+                yield from self.replaced_by(part)
 
     def build_graph(self) -> None:
         """Read the migrations and the database."""
