@@ -42,10 +42,11 @@ async def main():
             node.is_active("1.0"), node.status()
         seen = {"loaded": [name for name in LATE if name in sys.modules]}
         source = pathlib.Path(peerupgrade.__file__)
-        if event == "replaced":
+        if event in ("replaced", "half replaced"):
             installed = source.parents[1] / "peerupgrade-99.0.dist-info"
             installed.mkdir()
-            (installed / "METADATA").write_text("Version: 99.0")
+            file = "METADATA" if event == "replaced" else "INSTALLER"
+            (installed / file).write_text("Version: 99.0")
         elif event == "removed":
             shutil.rmtree(source.parent)
         Slow.loop = asyncio.get_running_loop()
@@ -71,7 +72,7 @@ def test_the_server_is_loaded_for_its_first_client_while_the_program_runs(tmp_pa
     assert seen == {"loaded": [], "answers": [200, 200], "gate": True}
 
 
-@pytest.mark.parametrize("event", ["replaced", "removed"])
+@pytest.mark.parametrize("event", ["replaced", "half replaced", "removed"])
 def test_after_a_change_of_the_installation_only_the_interface_is_lost(tmp_path, event):
     seen, log = run_program(tmp_path, event)
     assert seen == {"loaded": [], "answers": ["no connection"] * 2, "gate": True}

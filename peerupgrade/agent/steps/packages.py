@@ -46,7 +46,10 @@ def installed_packages(
     invalidate_caches()  # a package may just have been installed
     seen = dict[str, Path]()
     for package in distributions(name=name, path=list(sys.path if path is None else path)):
-        if "Version" not in package.metadata:
+        try:
+            if "Version" not in package.metadata:
+                continue
+        except FileNotFoundError:  # from Python 3.15 on, missing metadata is an error
             continue
         directory = Path(str(package.locate_file("")))
         if seen.setdefault(package.name, directory) == directory:

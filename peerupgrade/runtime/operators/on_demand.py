@@ -79,5 +79,8 @@ def _is_replaced() -> bool:
 
     # A bundled or vendored package has no metadata beside it; the import shows whether it works.
     beside = [str(Path(peerupgrade.__file__ or "").parent.parent)]
-    installed = {found.version for found in distributions(name="peerupgrade", path=beside)}
+    try:
+        installed = {found.version for found in distributions(name="peerupgrade", path=beside)}
+    except FileNotFoundError:  # pip is installing a release, or was interrupted
+        return True
     return bool(installed) and peerupgrade.__version__ not in installed
