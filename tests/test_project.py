@@ -29,7 +29,7 @@ def test_a_workflow_is_valid_and_runs_its_script(name, script):
 def test_every_dependency_is_pinned_within_its_range():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     lines = (ROOT / "scripts/constraints.txt").read_text().splitlines()
-    pins = dict(line.split("==") for line in lines if not line.startswith("#"))
+    pins = dict(line.partition(";")[0].split("==") for line in lines if not line.startswith("#"))
     pins = {canonicalize_name(name): version for name, version in pins.items()}
     for group in (project["project"]["dependencies"], *project["dependency-groups"].values()):
         for wanted in (Requirement(line) for line in group if isinstance(line, str)):

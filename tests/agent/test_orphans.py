@@ -19,7 +19,7 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="containers run 
 @pytest.mark.asyncio
 async def test_an_ended_process_that_nobody_asks_for_is_reaped(monkeypatch):
     monkeypatch.setattr(descendants, "_REAP_S", 0.1)
-    orphan = os.spawnvp(os.P_NOWAIT, "true", ["true"])
+    orphan = os.posix_spawnp("true", ["true"], os.environ)
     reaping = asyncio.create_task(descendants.reap_orphans())
     own = await asyncio.create_subprocess_exec("sh", "-c", "sleep 0.3; exit 3")
     await until(lambda: not psutil.pid_exists(orphan))

@@ -31,7 +31,7 @@ def paged(topic, directory, **variables):
 
 def test_tables_lose_nothing_and_less_shows_colours_despite_own_options(tmp_path):
     options, text = paged("errors", tmp_path, LESS="-i", PYTHONUTF8="1")
-    assert options == ["-R", "-i"]
+    assert options[0].startswith("-R")  # from Python 3.13 on, pydoc chooses the further ones
     assert "…" not in text
 
 

@@ -483,7 +483,10 @@ release, phase = "2.0", "expand"
 def upgrade(engine_name):
     op.execute(f"CREATE TABLE notes (id int, {engine_name} int)")
 """)
-    engines = {name: create_engine(f"sqlite:///{tmp_path}/{name}") for name in ("users", "orders")}
+    engines = {
+        name: create_engine(f"sqlite:///{tmp_path}/{name}", poolclass=sqlalchemy.NullPool)
+        for name in ("users", "orders")
+    }
 
     def release_2(node):
         for name, engine in engines.items():

@@ -32,6 +32,7 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.guide import page
 from tests.support.guide import programs
 from tests.support.process import send_signal
+from tests.support.programs import PROGRAMS, program
 from tests.support.proxy import Proxy
 from tests.support.waiting import WAIT_S, eventually, until
 
@@ -82,7 +83,7 @@ class Server:
 
 GUNICORN = "gunicorn wsgi_site --bind 127.0.0.1:{port} --workers 2 --worker-class"
 UWSGI = (
-    "uwsgi --module wsgi_site --http-socket 127.0.0.1:{port} --virtualenv {prefix} --master"
+    "uwsgi --module wsgi_site --http-socket 127.0.0.1:{port} --master"
     " --processes 2 --need-app --hook-master-start 'unix_signal:15 gracefully_kill_them_all'"
 )
 CELERY = "celery --app celery_tasks worker --concurrency 2 --without-mingle --pool"
@@ -152,12 +153,10 @@ async def run(server, home, store, broker, times=TIMES, conduct="healthy"):
     variables["CONDUCT"] = conduct
     variables |= {"PEERUPGRADE_STORE": store, "REDIS_URL": broker, "HOME": str(home)}
     port = free_port()
-    program, *words = (
-        word.format(port=port, broker=broker, prefix=sys.prefix)
-        for word in shlex.split(server.command)
-    )
+    name, *words = (word.format(port=port, broker=broker) for word in shlex.split(server.command))
+    path = program(name) if name in PROGRAMS else BIN / name
     process = await asyncio.create_subprocess_exec(
-        BIN / program, *words, cwd=home, env=os.environ | variables, stdin=PIPE, process_group=0
+        path, *words, cwd=home, env=os.environ | variables, stdin=PIPE, process_group=0
     )
     try:
         yield Running(server, process, home, port, broker)

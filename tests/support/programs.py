@@ -11,13 +11,16 @@ import os
 import shutil
 import subprocess
 import sys
+import zlib
 from pathlib import Path
 
 import pytest
 
 from tests.support.environment import for_downloads
 
-DIRECTORY = Path(__file__).parents[2] / ".programs"
+_ROOT = Path(__file__).parents[2]
+_PINS = _ROOT / "scripts" / "constraints.txt"
+DIRECTORY = _ROOT / ".programs"
 # Name -> package with its exact version, and the program in it.
 PROGRAMS = {
     "actionlint": ("actionlint=1.7.12", "actionlint"),
@@ -31,13 +34,17 @@ PROGRAMS = {
     "mongodb-7.0": ("mongodb=7.0.34", "mongod"),
     "mongodb-8.0": ("mongodb=8.0.23", "mongod"),
     "mysql": ("mysql-server=9.6.0", "mysqld"),
-    "newest-python": ("python=3.14.8", "python"),
+    "oldest-python": ("python=3.11.17", "python"),
     "rabbitmq": ("rabbitmq-server=4.1.3", "rabbitmq-server"),
     "redis-6.2": ("redis-server=6.2.5", "redis-server"),
     "redis-7.4": ("redis-server=7.4.7", "redis-server"),
     "redis-8.8": ("redis-server=8.8.0", "redis-server"),
+    "uwsgi": ("uwsgi=2.0.31", "uwsgi"),
     "valkey-9.0": ("valkey-server=9.0.3", "valkey-server"),
 }
+# Programs that contain a Python, and crash with the standard library of any other release. They get
+# this checkout and Django, which the applications of the tests import.
+_EMBEDDED = {"uwsgi": ["python=3.13.11"]}
 
 
 def location(name):
@@ -67,24 +74,34 @@ def program(name):
 
 
 def _complete(name):
-    return location(name).parents[1] / "complete"
+    pins = f"-{zlib.crc32(bytes(_ROOT) + _PINS.read_bytes())}" if name in _EMBEDDED else ""
+    return location(name).parents[1] / f"complete{pins}"
 
 
 def _fetch(name):
     package, prefix = PROGRAMS[name][0], location(name).parents[1]
     shutil.rmtree(prefix, ignore_errors=True)  # left by an interrupted attempt
     options = ["--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]
+    packages = (package, *_EMBEDDED.get(name, ()))
+    _download(package, "micromamba", "create", *options, "--prefix", prefix, *packages)
+    assert location(name).exists(), f"{package} lacks {location(name).name}"
+    if name in _EMBEDDED:
+        pip = (sys.executable, "-m", "pip", "--python", prefix / "bin" / "python", "install")
+        _download(package, *pip, "--constraint", _PINS, "--editable", _ROOT, "django")
+    _complete(name).touch()
+
+
+def _download(package, *command):
     done = subprocess.run(
-        ["micromamba", "create", *options, "--prefix", prefix, package],
+        command,
         env=for_downloads(),
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
         check=False,
     )
-    if done.returncode or not location(name).exists():
-        pytest.fail(f"micromamba could not fetch {package}:\n{done.stdout}{done.stderr}")
-    _complete(name).touch()
+    if done.returncode:
+        pytest.fail(f"{package} could not be installed:\n{done.stdout}{done.stderr}")
 
 
 if __name__ == "__main__":  # fetches the named programs, or all, before the tests begin

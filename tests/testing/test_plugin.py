@@ -73,6 +73,7 @@ def test_a_run_without_warnings_may_follow_an_import_of_the_package(pytester, al
 
 
 @pytest.mark.trial
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="scripts/floors runs it on an older Python")
 def test_pytest_6(project, alone, tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", install(tmp_path / "old", "pytest==6.2.5"))
     result = project.runpytest_subprocess("--gate-coverage", "program.py")

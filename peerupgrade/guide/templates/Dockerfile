@@ -2,7 +2,7 @@
 #   docker build --file peerupgrade/guide/templates/Dockerfile --tag peerupgrade:0.7.0.dev0 .
 # As a sidecar it runs alone. To run your program with it, start your own Dockerfile with
 # `FROM peerupgrade:0.7.0.dev0`, install the program there, and set PEERUPGRADE_RUN.
-ARG PYTHON=docker.io/library/python:3.13-slim
+ARG PYTHON=docker.io/library/python:3.15-slim
 
 FROM ${PYTHON} AS build
 WORKDIR /src

@@ -19,7 +19,7 @@ def run(*command, **options):
 
 @pytest.mark.trial(ci=True)
 def test_a_wheel_from_the_sdist_does_the_main_job(tmp_path):
-    """It runs on the newest supported Python, because all other tests have the oldest."""
+    """It runs on the oldest supported Python, because CI gives all other tests the newest."""
     pip = (sys.executable, "-m", "pip", "--disable-pip-version-check")
     run(sys.executable, "-m", "hatchling", "build", "--target", "sdist", "--directory", tmp_path)
     (sdist,) = tmp_path.glob("peerupgrade-*.tar.gz")
@@ -27,7 +27,7 @@ def test_a_wheel_from_the_sdist_does_the_main_job(tmp_path):
         assert [name for name in archive.getnames() if name.endswith(".whl")] == []
     run(*pip, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", tmp_path, sdist)
     (wheel,) = tmp_path.glob("peerupgrade-*.whl")
-    run(program("newest-python"), "-m", "venv", "--without-pip", tmp_path / "venv")
+    run(program("oldest-python"), "-m", "venv", "--without-pip", tmp_path / "venv")
     options = ("--no-compile", "--constraint", "scripts/constraints.txt")
     run(*pip, "--python", tmp_path / "venv", "install", *options, wheel)
     found = run(

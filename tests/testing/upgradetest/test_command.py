@@ -91,7 +91,11 @@ def test_a_mistake_is_found_at_its_stage(tmp_path, name):
 @pytest.mark.parametrize("name", nightly_but("ChangedJson"))
 def test_a_correction_passes_and_changes_no_file(tmp_path, name):
     def files():
-        return {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")}
+        # Git renews the time of an object if it is asked to store the same content again.
+        return {
+            path: path.read_bytes() if path.match(".git/objects/??/*") else path.stat().st_mtime_ns
+            for path in tmp_path.rglob("*")
+        }
 
     directory = repository(tmp_path, name, "corrected")
     before, absent = files(), f"unix://{tmp_path}/absent"
