@@ -207,10 +207,11 @@ async def test_a_rollback_goes_on(cluster):
 
 
 @left("rollback_ordered", "0.1.0")
-async def test_a_node_follows_an_order_to_roll_back(cluster):
+async def test_a_node_follows_an_order_to_roll_back(cluster, release):
     cluster.as_stored()
     await cluster.start()
-    await returns_to_the_good_release(cluster, new_turns=0)
+    # This release has not stored that a turn goes back, so the master replaces it before it begins.
+    await returns_to_the_good_release(cluster, new_turns=1 if release == "0.2.0.dev0" else 0)
 
 
 @left("rollback_in_turn", "0.1.0", "0.2.0")
