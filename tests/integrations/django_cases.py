@@ -540,7 +540,7 @@ async def test_the_middleware_replies_503_to_a_gate_without_an_answer():
         return node.is_active("cents") if request.path == "/gate" else 1 / 0
 
     handle = node_middleware(node)(convert_exception_to_response(view))
-    with override_settings(ROOT_URLCONF="django.conf.urls", DEBUG=False):
+    with override_settings(ROOT_URLCONF=(), DEBUG=False):
         async with node:
             responses = [handle(RequestFactory().get(path)) for path in ("/gate", "/bug")]
     assert [response.status_code for response in responses] == [503, 500]
