@@ -1,6 +1,7 @@
 """Migrations that people write by hand. `test_django.py` runs these in a process of their own."""
 
 import uuid
+from unittest import mock
 
 import django
 import pytest
@@ -314,6 +315,19 @@ def test_a_removal_survives_being_squashed(old, times):
     assert not deploys.roll_out(FIRST, release)
     deploys.finish(release)
     assert "club_item.fax" not in deploys.schema()
+
+
+def test_a_removal_of_a_failed_attempt_is_forgotten_once_its_migration_is_corrected(old):
+    def fail(*_):
+        raise ZeroDivisionError
+
+    failing = then(FIRST, NO_FAX, add(models.IntegerField(null=True)), atomic=False)
+    with mock.patch.object(m.AddField, "database_forwards", fail), pytest.raises(ZeroDivisionError):
+        deploys.deploy(failing)
+    assert deploys.recorded() > set(FIRST)
+    corrected = then(FIRST, add(models.IntegerField(null=True)), atomic=False)
+    deploys.deploy(corrected)
+    assert deploys.recorded() == set(corrected)
 
 
 def test_it_takes_over_a_migration_that_django_syzygy_has_left(old):
