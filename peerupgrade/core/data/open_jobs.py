@@ -29,6 +29,34 @@ SCHEDULE = "schedule "  # begins the key of a record that stands for repeated sc
 _KEY = re.compile(rf"[0-9a-f]{{32}}(:|$)|{SCHEDULE}of ")
 
 
+class JobGroup(Struct, frozen=True):
+    """The open jobs that were sent under one version to one queue.
+
+    Attributes:
+        version: The version as its sender wrote it, which the cluster may have forgotten.
+        queue: The name of the queue; "" if the record does not name it.
+        due: How many of the `open` jobs may have begun by now.
+    """
+
+    version: str
+    queue: str
+    open: int
+    due: int
+
+
+class BacklogCount(Struct, frozen=True):
+    """Everything that is open in one backlog.
+
+    Attributes:
+        schedules: The task and the version of each repeated schedule.
+        is_exact: Whether every open job is counted. Otherwise there may be more.
+    """
+
+    groups: tuple[JobGroup, ...] = ()
+    schedules: tuple[tuple[str, str], ...] = ()
+    is_exact: bool = True
+
+
 class OpenJobs(Struct, frozen=True):
     """What one backlog has of versions that are newer than `version`.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from contextlib import suppress
 from functools import cache
 
@@ -11,6 +12,8 @@ import msgspec
 from peerupgrade.adapters.ports import Store
 from peerupgrade.core.data.open_jobs import (
     SCHEDULE,
+    BacklogCount,
+    JobGroup,
     OpenJobs,
     is_job_record,
     is_newer_job,
@@ -38,6 +41,27 @@ async def count_open_jobs(
         for name, is_announced in possible_backlogs(snapshot).items()
     ]
     return [one for one in counts if one.jobs or one.schedules or not one.is_complete]
+
+
+async def read_backlog(store: Store, snapshot: FormedSnapshot, name: str) -> BacklogCount:  # noqa: ARG001
+    """Count the open jobs of a backlog. A collection that is no backlog has none."""
+    clock = asyncio.get_running_loop().time
+    limit_s, cursor, found = clock() + _READING_S, "", dict[str, str]()
+    while cursor != "0" and clock() < limit_s:
+        reply = await store.call(Scan(name, cursor or "0", _PAGE))
+        if not isinstance(reply, Scanned):
+            break
+        for key, document in reply.documents:
+            if (value := _value(document.payload)) is None or not is_job_record(key, value):
+                return BacklogCount()
+            found[key] = value
+        cursor = reply.cursor
+    jobs = Counter(value for key, value in found.items() if not key.startswith(SCHEDULE))
+    return BacklogCount(
+        tuple(JobGroup(version, "", number, number) for version, number in jobs.items()),
+        tuple((key, value) for key, value in found.items() if key.startswith(SCHEDULE)),
+        is_exact=cursor == "0",
+    )
 
 
 async def _count(
