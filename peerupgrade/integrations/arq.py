@@ -28,7 +28,8 @@ from arq.jobs import Job
 from redis.exceptions import RedisError
 
 from peerupgrade.errors import PeerUpgradeError, SuspendedError
-from peerupgrade.integrations.backlog import VERSION, Backlog, guard_job, wait_to_begin_job
+from peerupgrade.integrations.backlog import Backlog, guard_job, wait_to_begin_job
+from peerupgrade.integrations.job_records import VERSION
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.node import Node, internals_of

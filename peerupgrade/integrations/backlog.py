@@ -11,7 +11,8 @@ A job that is sent again, such as a retry, keeps its version and its record. A r
 that a lost job does not hold the upgrade for ever. Only its queue can tell a lost job from a late
 one, so the migration also reads every queue that can be read.
 
-A downgrade reads the same records to warn of newer jobs; see `core/data/open_jobs.py`.
+The store keeps an index of the records, so a count is one atomic step. A downgrade reads the same
+index for the newer jobs; see `core/data/open_jobs.py`. `job_records.py` writes the records.
 """
 
 from __future__ import annotations
@@ -19,22 +20,27 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
-from functools import cache, partial
+from contextlib import asynccontextmanager
+from functools import cache
 from typing import Any, TypeAlias
-from uuid import uuid4
 
-from peerupgrade.core.data.open_jobs import FORMAT, SCHEDULE, is_newer_job
+from msgspec.structs import replace
+
+from peerupgrade.core.data.open_jobs import (
+    FORMAT,
+    SCHEDULE,
+    is_newer_job,
+    is_older_job,
+    schedule_key,
+)
 from peerupgrade.core.model.hooks import BACKLOG_WAIT
-from peerupgrade.errors import DataError, StaleVersionError, UnavailableError
+from peerupgrade.errors import DataError
+from peerupgrade.integrations.job_records import KEY, VERSION, JobRecords, new_key
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
 
-VERSION = "peerupgrade-version"  # header with the version that a job was made under
-KEY = "peerupgrade-key"  # header with the key of its record
 _DAY_S = 86_400.0
 _COUNT_S = 1.0
-_WRITES, _REWRITE_S = 20, 0.05
 
 QueuedJobs: TypeAlias = AsyncIterator[tuple[str, Mapping[str, Any]]]  # each job's queue and headers
 
@@ -60,6 +66,7 @@ class Backlog:
         self._jobs = node.collection(name)
         internals_of(node).application.backlogs.add(name)
         self._jobs.format(FORMAT)
+        self._records = JobRecords(node, name, ttl_s)
         self._downgrades_cleared = 0  # how many downgrades are known to have left no newer job
         self._queues: list[Callable[[], QueuedJobs]] = []
 
@@ -103,8 +110,7 @@ class Backlog:
             keys = await self._newer(after)
         else:
             raise TypeError("give_up takes either before or after")
-        for key in keys:
-            await _repeat(partial(self._jobs.delete, key))
+        await self._records.end_all(keys)
         return len(keys)
 
     async def add(self, version: str, *, due_in_s: float = 0.0, job: str = "") -> dict[str, str]:
@@ -122,10 +128,9 @@ class Backlog:
             StaleVersionError: The node has had to stop serving.
             UnavailableError: The store does not answer.
         """
-        key = f"{uuid4().hex}:{job}" if job else uuid4().hex
-        ttl_s = self._lasts_s(due_in_s)
+        key = new_key(job)
         # Without this record, the upgrade could end, and the next release could not read the job.
-        await _repeat(lambda: self._jobs.put(key, version, ttl_s=ttl_s))  # mutant: job record
+        await self._records.add(self._records.opening(key, version, due_in_s))  # mutant: job record
         return {KEY: key}
 
     async def add_schedule(self, task: str, version: str) -> None:
@@ -139,25 +144,17 @@ class Backlog:
             UnavailableError: The store does not answer.
         """
         # The record never expires, because the schedule keeps sending jobs in this format.
-        # mutant: job schedule
-        await _repeat(lambda: self._jobs.put(_schedule_key(task, version), version))
-
-    def _lasts_s(self, due_in_s: float) -> float:
-        # The record of a delayed job must not expire before the job is even due.
-        return self._ttl_s and self._ttl_s + max(0.0, due_in_s)  # mutant: job delay
+        key = schedule_key(task, version)
+        schedule = replace(self._records.opening(key, version, queue=key), ttl_ms=0)
+        await self._records.add(schedule)  # mutant: job schedule
 
     async def remove(self, headers: Mapping[str, str]) -> bool:
         """Stop tracking the job with these headers, because it is done or could not be sent.
 
         Returns:
-            False if the store could not be told. The record then expires after `ttl_s`.
+            False if the store has not confirmed that yet. The node keeps trying while it runs.
         """
-        try:
-            if KEY in headers:
-                await _repeat(lambda: self._jobs.delete(headers[KEY]))
-        except (StaleVersionError, UnavailableError):
-            return False
-        return True
+        return await self._records.end(headers)
 
     async def fail(self, headers: Mapping[str, str], *, due_in_s: float = 0.0) -> None:
         """Record that a job has failed, and may be delivered again after `due_in_s` or later.
@@ -165,10 +162,8 @@ class Backlog:
         Upgrades keep waiting for the job, and the time after which it counts as lost starts again.
         """
         if KEY in headers:
-            put, key, version = self._jobs.put, headers[KEY], headers[VERSION]
-            ttl_s = self._lasts_s(due_in_s)
-            with suppress(StaleVersionError, UnavailableError):
-                await _repeat(lambda: put(key, version, ttl_s=ttl_s))
+            job = self._records.opening(headers[KEY], headers[VERSION], due_in_s)
+            await self._records.renew(job)
 
     async def forget(self, is_waiting: Callable[[str], Awaitable[bool]]) -> None:
         """Stop tracking the jobs that delay an upgrade or downgrade, if the queue has dropped them.
@@ -192,7 +187,7 @@ class Backlog:
             read_schedules: Yields the task and the version of every repeated schedule.
         """
         if recorded := {key for key in await self._awaited() if key.startswith(SCHEDULE)}:
-            for key in recorded - {_schedule_key(*pair) async for pair in read_schedules()}:
+            for key in recorded - {schedule_key(*pair) async for pair in read_schedules()}:
                 await self.remove({KEY: key})
 
     async def _awaited(self) -> list[str]:
@@ -234,19 +229,20 @@ class Backlog:
 
     async def _count_recorded(self, version: str) -> tuple[int, str]:
         """Return the number of older jobs that are recorded, and a note for operators."""
-        keys = await self._older(version)
-        if schedules := sorted(key for key in keys if key.startswith(SCHEDULE)):
+        count, is_older = await self._records.count(), self._is_older_than(version)
+        left = sum(group.open for group in count.groups if is_older(group.version))
+        if schedules := [schedule_key(*one) for one in count.schedules if is_older(one[1])]:
             others = f" (and {len(schedules) - 1} more)" if len(schedules) > 1 else ""
             raise DataError(
                 f"a {schedules[0]}{others} keeps sending jobs with its old arguments",
                 hint="create it again and delete the old one, while the scheduler runs",
             )
         if not self._ttl_s:
-            return len(keys), f"if they are lost, call Backlog.give_up(before={version!r})"
+            return left, f"if they are lost, call Backlog.give_up(before={version!r})"
         unless = "unless its queue still has it" if self._queues else "even if it still waits"
         lost = f"a job counts as lost {self._ttl_s:g} s after it was due or has failed"
         skip = f"peerupgrade data skip-migration {version} {BACKLOG_WAIT}{self._name}"
-        return len(keys), f"{lost}, {unless}; if you know that they are lost, run: {skip}"
+        return left, f"{lost}, {unless}; if you know that they are lost, run: {skip}"
 
     async def _count_queued(self, version: str) -> tuple[int, str]:
         """Return the number of older jobs in the watched queues, and a note for operators."""
@@ -263,34 +259,33 @@ class Backlog:
 
     async def _older(self, version: str) -> list[str]:
         """Return the keys of the tracked jobs and schedules that are older than `version`."""
-        is_older = self._is_older_than(version)
-        return [job.key async for job in self._jobs.scan(1000) if is_older(job.value)]
+        return await self._keys(self._is_older_than(version))
 
     async def _newer(self, version: str) -> list[str]:
         """Return the keys of the tracked jobs and schedules that are newer than `version`."""
-        record, own = self._node.status().record, self._node.scheme
-        scheme, parsed = record.scheme if record else own.text, own.parse(version)
-        is_newer = cache(lambda sent_under: is_newer_job(scheme, sent_under, parsed))
-        return [job.key async for job in self._jobs.scan(1000) if is_newer(job.value)]
+        scheme, parsed = self._scheme(), self._node.scheme.parse(version)
+        return await self._keys(cache(lambda sent_under: is_newer_job(scheme, sent_under, parsed)))
+
+    async def _keys(self, is_wanted: Callable[[str], bool]) -> list[str]:
+        count = await self._records.count()
+        versions = [group.version for group in count.groups] + [one for _, one in count.schedules]
+        if not any(map(is_wanted, versions)):
+            return []
+        return [job.key async for job in self._jobs.scan(1000) if is_wanted(job.value)]
 
     def _is_older_than(self, version: str) -> Callable[[str], bool]:
-        parse = self._node.scheme.parse
-        # A job has no version if an ephemeral node sent it before it knew the acting version.
-        return cache(lambda other: not other or parse(other) < parse(version))
+        scheme, parsed = self._scheme(), self._node.scheme.parse(version)
+        return cache(lambda sent_under: is_older_job(scheme, sent_under, parsed))
+
+    def _scheme(self) -> str:
+        """Return the cluster's order of versions, which may know more of them than this node."""
+        record = None if self._node.settings.standalone else self._node.status().record
+        return record.scheme if record else self._node.scheme.text
 
 
-def _schedule_key(task: str, version: str) -> str:
-    return f"{SCHEDULE}of {task} from {version}"
-
-
-async def _repeat(write: Callable[[], Awaitable[object]]) -> None:
-    """Run a write of shared data, and retry it if the store refuses it during a version change."""
-    for _ in range(_WRITES - 1):
-        with suppress(StaleVersionError):
-            await write()
-            return
-        await asyncio.sleep(_REWRITE_S)
-    await write()
+def records_of(backlog: Backlog) -> JobRecords:
+    """Return the object that writes a backlog's records, for the integrations of this package."""
+    return backlog._records  # noqa: SLF001
 
 
 async def headers_of_new_job(

@@ -29,13 +29,12 @@ from taskiq import (
 )
 
 from peerupgrade.integrations.backlog import (
-    KEY,
-    VERSION,
     Backlog,
     QueuedJobs,
     guard_job,
     headers_of_new_job,
 )
+from peerupgrade.integrations.job_records import KEY, VERSION
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.life.reachable import start_reachable

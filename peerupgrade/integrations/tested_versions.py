@@ -20,6 +20,7 @@ from peerupgrade.errors import ConfigError
 TESTED = {
     "alembic": ("1.13", "1.20"),
     "arq": ("0.25", "0.28"),
+    "celery": ("5.4", "5.7"),
     "faststream": ("0.7.0", "0.7.8"),
     "taskiq": ("0.11.7", "0.13"),
     "taskiq-redis": ("1.0", "1.2"),

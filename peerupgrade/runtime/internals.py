@@ -18,6 +18,7 @@ from peerupgrade.core.messages.inputs import (
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.versions import Version
 from peerupgrade.runtime.life.connected_node import ConnectedNode
+from peerupgrade.runtime.life.data_access import data_access
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.mode import Mode
 from peerupgrade.runtime.life.process import Process
@@ -40,6 +41,7 @@ class Internals:
         self.after_input = declared.after_input
         self.answers = declared.answers
         self.process = process
+        self.data_access = data_access(declared, process)
         self._declared = declared
 
     @property

@@ -33,7 +33,6 @@ from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.collections.authors import authorship
 from peerupgrade.runtime.collections.collection import Collection
 from peerupgrade.runtime.internals import Internals
-from peerupgrade.runtime.life.data_access import data_access
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.gatekeeper import Gatekeeper
 from peerupgrade.runtime.life.guard import Guard
@@ -516,7 +515,7 @@ class Node:
         collections = self._application.collections
         if name not in collections:
             check_name("collection", name)
-            collections[name] = Collection(name, data_access(self._declared, self._process))
+            collections[name] = Collection(name, self._internals.data_access)
         collections[name].formats.is_plain |= plain
         return collections[name]
 

@@ -22,6 +22,7 @@ from peerupgrade.adapters.memory_store.admission import (
     report,
     seeds,
 )
+from peerupgrade.adapters.memory_store.backlogs import count_jobs, track_jobs
 from peerupgrade.adapters.memory_store.converting import audit, convert, resolve
 from peerupgrade.adapters.memory_store.decisions import (
     acknowledge,
@@ -114,6 +115,8 @@ _RULES: Mapping[type[requests.ServerRequest], Callable[[Transaction, Any], Reply
     requests.Write: write,
     requests.Fetch: fetch,
     requests.Scan: scan,
+    requests.TrackJobs: track_jobs,
+    requests.CountJobs: count_jobs,
     requests.Import: import_documents,
     requests.Remove: remove,
     requests.Convert: convert,

@@ -140,7 +140,7 @@ def write(tx: Transaction, request: Write) -> Reply:
         if keeps_ttl and not exists.get(change.key, stamp):
             return Mismatch(index, 0)
         exists[change.key] = isinstance(change, Put)
-    written = Written(tuple(_change(tx, collection, change) for change in request.changes))
+    written = Written(tuple(change_document(tx, collection, change) for change in request.changes))
     if collection.last_stamp or collection.documents:
         tx.state.collections[request.collection] = collection
     return written
@@ -167,7 +167,8 @@ def _expiry_ms(tx: Transaction, put: Put, before: StoredDocument | None) -> int:
     return tx.now_ms + put.ttl_ms if put.ttl_ms else 0
 
 
-def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) -> int:
+def change_document(tx: Transaction, collection: CollectionState, change: Put | Delete) -> int:
+    """Write or delete one document without any check, and return its new stamp or 0."""
     if isinstance(change, Delete):
         collection.drop(change.key)
         collection.skipped.pop(change.key, None)  # or an operator could bring the document back

@@ -89,6 +89,11 @@ class Keys:
         named = (self.named(f"{kind}:{collection}") for kind in kinds)
         return (self.records(collection), *named, self.collections)
 
+    def job_index(self, collection: str) -> tuple[str, ...]:
+        """Return the keys of a backlog's index, in the order of `_job_index.lua`."""
+        kinds = ("job-index", "job-entries", "job-ends", "job-state")
+        return tuple(self.named(f"{kind}:{collection}") for kind in kinds)
+
     def targets(self, database: int) -> tuple[str, str]:
         """Return the channels of the record and the members, in the form of `_broadcast.lua`."""
         return f"{database}{self.record_channel}", f"{database}{self.members_channel}"

@@ -14,11 +14,11 @@ from peerupgrade.adapters.redis.keys import partition_names
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.core.data.partition_requests import Question, concerns_partitions, dialogue
 from peerupgrade.core.messages.replies import Failed, Reply, Stale
-from peerupgrade.core.messages.requests import Fetch, ReadRecord, Request, Scan, Write
+from peerupgrade.core.messages.requests import Fetch, ReadRecord, Request, Scan, TrackJobs, Write
 from peerupgrade.core.model.partitions import Layout, Place
 
 _AT_ONCE = 32  # the most partitions that one request asks at the same time
-_BY_KEY = (Write, Fetch, Scan)
+_BY_KEY = (Write, Fetch, Scan, TrackJobs)
 # Writes are refused for a moment while the number of partitions changes, so that each document is
 # written in one place only (R39).
 _CLOSED_S, _CLOSED_POLL_S = 5.0, 0.005

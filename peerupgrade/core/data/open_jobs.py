@@ -14,19 +14,23 @@ can harm a job even on a newer worker, if the job writes to a collection that ha
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Mapping
+from contextlib import suppress
 
-from msgspec import Struct
+from msgspec import MsgspecError, Struct, msgpack
 
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.data.progress import format_version
+from peerupgrade.core.messages.replies import JobsCounted
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 
 FORMAT = "0"  # the only format of a backlog's collection
 SCHEDULE = "schedule "  # begins the key of a record that stands for repeated schedules
-_KEY = re.compile(rf"[0-9a-f]{{32}}(:|$)|{SCHEDULE}of ")
+_SCHEDULE_OF = f"{SCHEDULE}of "
+_KEY = re.compile(rf"[0-9a-f]{{32}}(:|$)|{_SCHEDULE_OF}")
 
 
 class JobGroup(Struct, frozen=True):
@@ -145,9 +149,45 @@ def possible_backlogs(snapshot: Snapshot) -> Mapping[str, bool]:
     return dict(sorted(found.items()))
 
 
+def backlog_count(counted_jobs: JobsCounted) -> BacklogCount:
+    """Translate the store's count of a backlog, which may name a group once for each partition."""
+    every, due = Counter[tuple[str, str]](), Counter[tuple[str, str]]()
+    schedules = set[tuple[str, str]]()
+    for payload, queue, open_jobs, due_jobs in counted_jobs.groups:
+        if (version := job_version(payload)) is None:
+            continue
+        if queue.startswith(_SCHEDULE_OF):
+            schedules.add((queue.removeprefix(_SCHEDULE_OF).rpartition(" from ")[0], version))
+        else:
+            every[version, queue] += open_jobs
+            due[version, queue] += due_jobs
+    groups = tuple(JobGroup(*group, every[group], due[group]) for group in sorted(every))
+    return BacklogCount(groups, tuple(sorted(schedules)), counted_jobs.is_complete)
+
+
+def schedule_key(task: str, version: str) -> str:
+    """Return the key of the record for repeated schedules. The index has it as their queue."""
+    return f"{_SCHEDULE_OF}{task} from {version}"
+
+
 def is_job_record(key: str, value: object) -> bool:
     """True if a `Backlog` could have written this record."""
     return isinstance(value, str) and _KEY.match(key) is not None
+
+
+def job_version(payload: bytes) -> str | None:
+    """Return the version in a job's record; None if the payload is no text."""
+    with suppress(MsgspecError, ValueError):
+        return msgpack.decode(payload, type=str)
+    return None
+
+
+def is_older_job(scheme: str, sent_under: str, version: Version) -> bool:
+    """True if a job is older than `version`. A job of a change that was reverted is not."""
+    if not sent_under:  # an ephemeral node has sent it before it knew a version
+        return True
+    parsed = format_version(scheme, sent_under)
+    return parsed is not None and parsed < version
 
 
 def is_newer_job(scheme: str, sent_under: str, version: Version) -> bool:

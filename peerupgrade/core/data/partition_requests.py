@@ -25,6 +25,7 @@ from peerupgrade.core.messages.replies import (
     Failed,
     Fetched,
     Imported,
+    JobsCounted,
     MemberRead,
     Moved,
     NothingToConvert,
@@ -39,11 +40,14 @@ from peerupgrade.core.messages.replies import (
     Stale,
     Unmoved,
     View,
+    Written,
 )
 from peerupgrade.core.messages.requests import (
     Audit,
     Commit,
     Convert,
+    CountJobs,
+    EndJob,
     Exclude,
     Fence,
     Fetch,
@@ -59,6 +63,7 @@ from peerupgrade.core.messages.requests import (
     ServerRequest,
     SetRepartition,
     StoredDocument,
+    TrackJobs,
     Write,
 )
 from peerupgrade.core.model.partitions import Layout, Place, part_name, split_part_name
@@ -74,7 +79,7 @@ class Question(Struct, frozen=True):
     request: ServerRequest
 
 
-_SHARED_DATA = (Write, Fetch, Scan, Convert, Audit, Resolve, MoveDocuments)
+_SHARED_DATA = (Write, Fetch, Scan, Convert, Audit, Resolve, MoveDocuments, TrackJobs, CountJobs)
 _OF_PARTITIONS = (*_SHARED_DATA, ReadSnapshot, Exclude, SetRepartition)
 
 _PLACING_ORDER = attrgetter("verification", "layout", "revision")
@@ -104,6 +109,8 @@ def dialogue(request: Request, record: ClusterRecord | None) -> Dialogue[Reply]:
             return _fetch(request, record or _UNKNOWN)
         case Scan():
             return _scan(request, record or _UNKNOWN)
+        case TrackJobs() | CountJobs():
+            return _ask_backlog(request, record or _UNKNOWN)
         case Convert() | Audit():
             return _ask_part(request, record or _UNKNOWN)
         case MoveDocuments():
@@ -167,7 +174,7 @@ def _ask(place: Place | None, request: ServerRequest) -> Dialogue[Reply]:
 # --- documents by key -----------------------------------------------------------------------------
 
 
-def _write(request: Write, record: ClusterRecord) -> Dialogue[Reply]:
+def _write(request: Write | TrackJobs, record: ClusterRecord) -> Dialogue[Reply]:
     """Write documents to their partition, and again if the layout has changed meanwhile."""
     renewed: int | None = None  # the layout for which a refusal has been looked into
     copied = set[int]()  # changes whose documents were copied
@@ -185,14 +192,14 @@ def _write(request: Write, record: ClusterRecord) -> Dialogue[Reply]:
         if not may_be_outdated or renewed == record.layout:
             return reply
         renewed = record.layout
-        newest = yield from _newest_record(place, request.origin.id)
+        newest = yield from _newest_record(place, request.origin.id if request.origin else "")
         if not isinstance(newest, ClusterRecord):
             return newest
         record, copied = newest, set()
     return Stale("layout")
 
 
-def _common_place(request: Write, layout: Layout) -> Place | Scattered | None:
+def _common_place(request: Write | TrackJobs, layout: Layout) -> Place | Scattered | None:
     """Return the one partition of a write's keys, or else `Scattered`; None without partitions."""
     places: dict[Place | None, str] = {}  # -> the first key there
     for change in request.changes:
@@ -202,7 +209,7 @@ def _common_place(request: Write, layout: Layout) -> Place | Scattered | None:
     return next(iter(places), layout.places[0])
 
 
-def _copy(request: Write, key: str, record: ClusterRecord) -> Dialogue[Reply]:
+def _copy(request: Write | TrackJobs, key: str, record: ClusterRecord) -> Dialogue[Reply]:
     """Copy one document from its old partition to its new one, because a write depends on it."""
     now, earlier = record.layouts
     reply = yield from _ask(earlier.place_of(key), Fetch(request.collection, (key,)))
@@ -336,6 +343,69 @@ def _cursor(at: _Position) -> str:
         return at.cursors[0]
     where = f"{at.layout.number}.{at.layout.partitions}.{at.first}"
     return f"{_NAMES_PLACE}{where}:{','.join(at.cursors)}"
+
+
+# --- backlogs -------------------------------------------------------------------------------------
+
+
+def _ask_backlog(request: TrackJobs | CountJobs, record: ClusterRecord) -> Dialogue[Reply]:
+    if isinstance(request, TrackJobs):
+        return _track_jobs(request, record)
+    return _count_jobs(request, record)
+
+
+def _track_jobs(request: TrackJobs, record: ClusterRecord) -> Dialogue[Reply]:
+    """Change the records of jobs, one partition after the other.
+
+    Ends come last. A job may have sent another one, and a count must always find one of the two.
+    """
+    parts: dict[tuple[bool, Place | None], list[int]] = {}
+    for at, change in enumerate(request.changes):
+        place = record.data_layout.place_of(change.key)
+        parts.setdefault((isinstance(change, EndJob), place), []).append(at)
+    stamps: dict[int, int] = {}
+    for _, positions in sorted(parts.items(), key=lambda part: part[0][0]):
+        changes = tuple(request.changes[at] for at in positions)
+        reply = yield from _write(replace(request, changes=changes), record)
+        if not isinstance(reply, Written):
+            # The keys are scattered only by a layout that has arrived meanwhile.
+            return Stale("layout") if isinstance(reply, Scattered) else reply
+        stamps.update(zip(positions, reply.stamps, strict=True))
+    return Written(tuple(stamps[at] for at in sorted(stamps)))
+
+
+def _count_jobs(request: CountJobs, record: ClusterRecord) -> Dialogue[Reply]:
+    """Count the open jobs of a backlog in all its partitions.
+
+    Partitions answer at different moments, and a chain of jobs moves from one to another. So each
+    is asked twice. If no job of a version was added in between, the second answers all held at one
+    moment. Otherwise, such a job has been open during the count, and is reported as due.
+    """
+    questions = [Question(place, request) for place in record.data_layout.places]
+    replies = [*(yield questions)]
+    if len(questions) > 1:
+        replies += yield questions
+    counts = [reply for reply in replies if isinstance(reply, JobsCounted)]
+    if len(counts) < len(replies):
+        return next(reply for reply in replies if not isinstance(reply, JobsCounted))
+    earlier, later = counts[: len(questions)], counts[-len(questions) :]
+    groups = [group for count in later for group in count.groups]
+    moving = {
+        payload
+        for before, after in zip(earlier, later, strict=True)
+        for payload, _ in after.added.items() - before.added.items()
+    }
+    unseen = moving - {payload for payload, _, _, due in groups if due}
+    groups += [(payload, "", 1, 1) for payload in sorted(unseen)]
+    newest = yield from _newest_record(None, "")
+    if not isinstance(newest, ClusterRecord):
+        return newest
+    # Otherwise some records are in partitions that were not asked.
+    is_settled = newest.data_layout == record.data_layout and not newest.is_moving
+    # A repair ends with one answer only, so either of the two may be the complete one.
+    pairs = zip(earlier, later, strict=True)
+    is_complete = is_settled and all(one.is_complete or other.is_complete for one, other in pairs)
+    return JobsCounted(tuple(groups), {}, is_complete)
 
 
 # --- parts of collections -------------------------------------------------------------------------

@@ -250,6 +250,21 @@ class Scanned(Struct, frozen=True):
     documents: tuple[tuple[str, StoredDocument], ...]
 
 
+class JobsCounted(Struct, frozen=True):
+    """The open jobs of a backlog.
+
+    Attributes:
+        groups: A record's payload and a queue, with the numbers of open jobs and of due ones.
+            Records that are not those of jobs have an empty payload.
+        added: A number for each payload that rises whenever a job with it is added or renewed.
+        is_complete: False while the store's index is being repaired. Each count advances that.
+    """
+
+    groups: tuple[tuple[bytes, str, int, int], ...]
+    added: Mapping[bytes, int]
+    is_complete: bool = True
+
+
 class Imported(Struct, frozen=True):
     """A new partition of the shared data has received copies of documents from the old ones.
 
@@ -338,6 +353,7 @@ DataReply: TypeAlias = (
     | Unmoved
     | Fetched
     | Scanned
+    | JobsCounted
     | Imported
     | Removed
     | Batch

@@ -589,6 +589,51 @@ class Write(Struct, frozen=True):
     author: Author | None = None
 
 
+class OpenJob(Struct, frozen=True):
+    """Add the record of a job that has none, or if it `renews`, replace the one that it has.
+
+    Nothing is added for a job whose end the store remembers. So both can be repeated, however late.
+
+    Attributes:
+        payload: The version under which the job was sent, as the record's value.
+        queue: Where the job waits. With "", a renewed record keeps its queue.
+        ttl_ms: The record's lifetime, or 0 for no limit.
+    """
+
+    key: str
+    payload: bytes
+    queue: str = ""
+    due_in_ms: int = 0
+    ttl_ms: int = 0
+    renews: bool = False
+
+
+class EndJob(Struct, frozen=True):
+    """Delete the record of a job, and accept no other with its key for `remembered_ms`."""
+
+    key: str
+    remembered_ms: int = 0
+
+
+class TrackJobs(Struct, frozen=True):
+    """Change the records of a backlog in this order. The reply has the stamp 0 where none is put.
+
+    With an `origin`, an outdated writer is refused. Without one, even a former member is heard,
+    because the jobs that it has sent or finished are facts.
+    """
+
+    collection: str
+    changes: tuple[OpenJob | EndJob, ...]
+    origin: Origin | None = None
+    layout: int = 0
+
+
+class CountJobs(Struct, frozen=True):
+    """Count the open jobs of a backlog in one step, however many there are."""
+
+    collection: str
+
+
 class Fetch(Struct, frozen=True):
     """Read documents of one collection of shared data by their keys, or its `skipped` ones."""
 
@@ -735,9 +780,13 @@ OperatorRequest: TypeAlias = (
     | SkipMigration
     | DecideMigration
 )
-DataRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert | Audit | Resolve
+DataRequest: TypeAlias = (
+    Write | Fetch | Scan | Import | Remove | Convert | Audit | Resolve | TrackJobs | CountJobs
+)
 ServerRequest: TypeAlias = ControlRequest | DataRequest  # carried out by one server
 Request: TypeAlias = ServerRequest | MoveDocuments
 # An anonymous store checks no receipts for the first kind, and issues none for the second (R62).
-DocumentRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert
+DocumentRequest: TypeAlias = (
+    Write | Fetch | Scan | Import | Remove | Convert | TrackJobs | CountJobs
+)
 ControlRead: TypeAlias = ReadRecord | ReadSnapshot | ReadCheckIns | ReadMember | FindSeeds

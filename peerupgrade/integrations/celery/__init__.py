@@ -2,8 +2,8 @@
 
     add_node(app, node, Backlog(node))
 
-`processes.py` starts the node, `tasks.py` labels and guards each task, and `records.py` keeps the
-backlog.
+`processes.py` starts the node, `sending.py` labels each task, `tasks.py` guards it, and
+`records.py` keeps the backlog.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from celery import Celery
 from peerupgrade.integrations.backlog import Backlog
 from peerupgrade.integrations.celery.processes import Processes
 from peerupgrade.integrations.celery.records import Records
+from peerupgrade.integrations.celery.sending import Sending
 from peerupgrade.integrations.celery.tasks import Tasks
 from peerupgrade.runtime.node import Node
 
@@ -24,16 +25,16 @@ def add_node(app: Celery, node: Node, backlog: Backlog | None = None) -> None:
     it itself. A worker or beat that the cluster refuses exits with status 1. While a worker may not
     serve, it takes no tasks, and puts back those that it has fetched.
 
-    Every task that this process sends carries the version of its sender, in the header
+    Every task that this application sends carries the version of its sender, in the header
     `peerupgrade-version`. Its retries, and the later tasks of its chain or chord, keep that
     version. Failed tasks count in the bake time as failed requests do.
 
     Args:
         app: The Celery application.
-        node: A node that has not started. To record tasks that you send from an `async def`
-            function, start it with `start_in_thread`.
-        backlog: Records the unfinished tasks, so that an upgrade can wait for the old ones. A task
-            that cannot be recorded is still sent, with a warning.
+        node: A node that has not started.
+        backlog: Records the unfinished tasks, so that an upgrade can wait for the old ones. While
+            the store is down, tasks are still sent, and are recorded when it returns.
     """
     records = Records(node, backlog)
+    Sending(node, records).connect(app)
     Processes(app, node, Tasks(node, records), records).connect()

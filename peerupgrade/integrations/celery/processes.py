@@ -91,9 +91,6 @@ class Processes:
             if not self._is_worker:
                 signals.before_task_publish.disconnect(self._end_refused_beat)
                 signals.before_task_publish.connect(self._end_refused_beat)
-                # Receivers run in the order of their connection. A refused beat must end before its
-                # task is recorded in the backlog.
-                self._tasks.connect()
 
     def _start(self, program: str) -> None:
         if not self._internals.process.has_started:

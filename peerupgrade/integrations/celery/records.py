@@ -1,219 +1,120 @@
 """Keeps the `Backlog` from synchronous code, without letting the store fail or stall a task.
 
-Theory of operation: all writes run in the node's event loop. A child of the pool has no such loop,
-so it asks its parent. That way a worker is one member of the cluster, however many children it
-starts and kills.
+Theory of operation: every change goes through the outbox of the worker's node. A child of the pool
+has none, so it asks its parent. That way a worker is one member of the cluster, however many
+children it starts and kills, and a change survives the child that has made it.
 
-The caller waits for each write, because a record must exist before a worker can delete it. If the
-store is down or slow, the caller goes on without it. Records that are left over for that reason
-are deleted when the store returns, since each would hold an upgrade back for a day.
-
-For the same reason, a record must not outlast a send that has failed. Celery has no signal for
-such a failure. So a send counts as failed if its thread goes on without having confirmed it.
+Only a sender waits for the store, and only while that is prompt. Nothing here waits inside the
+receiver of a signal, where Celery would swallow a soft time limit.
 """
 
 from __future__ import annotations
 
-import asyncio
-import atexit
 import logging
-import os
-import threading
-from collections import deque
-from collections.abc import Coroutine
-from typing import Any, TypeVar
+from collections.abc import Mapping
+from concurrent.futures import Future
+from contextlib import suppress
 
-from msgspec import Struct, json
+from msgspec import msgpack
+from msgspec.structs import replace
 
-from peerupgrade.adapters.threads import running_loop
-from peerupgrade.base.wording.secrecy import masked
-from peerupgrade.errors import PeerUpgradeError, UnavailableError
-from peerupgrade.integrations.backlog import KEY, VERSION, Backlog
+from peerupgrade.adapters.threads import running_loop, wait_done
+from peerupgrade.core.messages.requests import EndJob, OpenJob
+from peerupgrade.errors import PeerUpgradeError
+from peerupgrade.integrations.backlog import Backlog, records_of
+from peerupgrade.integrations.job_records import KEY, LATE, VERSION, ending
 from peerupgrade.runtime.forks.relay import Relay
+from peerupgrade.runtime.life.outbox import PATIENCE_S
 from peerupgrade.runtime.node import Node, internals_of
 
 _log = logging.getLogger("peerupgrade")
 
-_WRITE_S = 2.0  # the longest delay of a task by the store
-_RELAY_S = _WRITE_S + 3.0
-_AGAIN_S = 1.0
-_PROBLEM_CHARS_MAX = 400
-
-_T = TypeVar("_T")
-
-
-class _Write(Struct):
-    """A change of the backlog.
-
-    Without a `key`, it adds a record. With a `key` and a `version`, it renews that record. With a
-    `key` alone, it deletes the record.
-    """
-
-    key: str = ""
-    version: str | None = None
-    due_in_s: float = 0.0
-
-
-class _Outcome(Struct):
-    key: str = ""
-    problem: str = ""
+_WAIT_S = 2 * PATIENCE_S + 1.0  # the outbox answers sooner, unless its event loop is blocked
+_CHANGE = msgpack.Decoder(tuple[OpenJob | None, EndJob | None])
 
 
 class Records:
     """The backlog of one application, for any of its threads and processes."""
 
     def __init__(self, node: Node, backlog: Backlog | None) -> None:
-        self._node, self._backlog = node, backlog
+        self._node = node
+        self._records = None if backlog is None else records_of(backlog)
         self._relay: Relay | None = None
         self._is_child = self._has_warned = False
-        self._unconfirmed: dict[tuple[int, int], str] = {}  # keys by process and thread
-        self._withdraws_at_exit = False
-        self._left_over = deque[str]()
-        self._cleaning: asyncio.Task[None] | None = None
-        self._running = set[asyncio.Task[Any]]()
+
+    @property
+    def are_kept(self) -> bool:
+        """False without a backlog, and for a standalone node, which has no upgrades."""
+        return self._records is not None and not self._node.settings.standalone
 
     def serve_children(self) -> None:
         """In a worker whose node has started, prepare to write for the children of its pool."""
 
         async def answer(request: bytes) -> bytes:
-            return json.encode(await self._perform(json.decode(request, type=_Write)))
+            opened, ended = _CHANGE.decode(request)
+            change = opened or ended
+            assert self._records is not None
+            assert change is not None
+            return msgpack.encode(await self._records.deliver(change))
 
-        if self._backlog is not None and not self._node.settings.standalone:
+        if self.are_kept:
             self._relay = Relay(internals_of(self._node).connected.loop, answer)
 
     def become_child(self) -> None:
         """Leave all writes to the parent of this process."""
         self._is_child = True
 
-    def add(self, name: str, version: str, due_in_s: float) -> dict[str, str]:
-        """Record a task that is about to be sent, and return the headers that it needs for that.
+    def add(self, headers: dict[str, str], due_in_s: float, queue: str = "") -> None:
+        """Record a task that is about to be sent. If that is not confirmed, it gets `LATE`."""
+        if (job := self._opening(headers, due_in_s, queue)) and self._write(
+            job, waits=True
+        ) is None:
+            headers[LATE] = "1"
 
-        The same thread must call `confirm` once the broker has the task.
-        """
-        outcome = self._write(_Write(version=version, due_in_s=due_in_s))
-        if outcome.problem and not self._has_warned:
-            _log.warning(
-                "The task %s is sent without a record in the backlog, so no upgrade will wait for"
-                " it. The same applies to further tasks until this problem ends: %s",
-                *(name, outcome.problem),
-            )
-        self._has_warned = bool(outcome.problem)
-        if not outcome.key:
-            return {}
-        self._unconfirmed[_sender()] = outcome.key
-        if not self._withdraws_at_exit:
-            self._withdraws_at_exit = True
-            # Exit handlers run in reverse order, so this late one runs before the node stops.
-            atexit.register(self._withdraw_all)
-        return {KEY: outcome.key}
+    def renew(self, headers: dict[str, str], due_in_s: float, queue: str = "") -> None:
+        """Keep the record of a task that is about to be sent again, even if it has expired."""
+        job = self._opening(headers, due_in_s, queue)
+        if job and self._write(replace(job, renews=True), waits=True) == 0:
+            self.add(headers, due_in_s, queue)
 
-    def confirm(self) -> None:
-        """Keep the record that this thread has added last, because its task was sent."""
-        self._unconfirmed.pop(_sender(), None)
+    def add_if_late(self, headers: Mapping[str, str], due_in_s: float) -> None:
+        """Record a task that was received, if its sender may have ended without doing so."""
+        if LATE in headers and (job := self._opening(headers, due_in_s, "")):
+            self._write(job)
 
-    def withdraw(self) -> None:
-        """Delete the record that this thread has added last, unless it was confirmed."""
-        if key := self._unconfirmed.pop(_sender(), None):
-            self._write(_Write(key))
-
-    def _withdraw_all(self) -> None:
-        for (process, _), key in tuple(self._unconfirmed.items()):
-            if process == os.getpid():
-                self._write(_Write(key))
-
-    def renew(self, headers: dict[str, str], due_in_s: float) -> None:
-        """Keep the record of a task that will be delivered again."""
-        if KEY in headers and VERSION in headers:
-            self._write(_Write(headers[KEY], headers[VERSION], due_in_s))
-
-    def remove(self, headers: dict[str, str]) -> None:
+    def remove(self, headers: Mapping[str, str]) -> None:
         """Delete the record of a task that will not be delivered again."""
-        if KEY in headers:
-            self._write(_Write(headers[KEY]))
+        if self.are_kept and KEY in headers:
+            self._write(ending(headers[KEY], is_late=LATE in headers))
 
-    def _write(self, write: _Write) -> _Outcome:
-        # A standalone node has no upgrades that could wait for a task.
-        if self._backlog is None or self._node.settings.standalone:
-            return _Outcome()
+    def _opening(self, headers: Mapping[str, str], due_in_s: float, queue: str) -> OpenJob | None:
+        if self._records is None or not (self.are_kept and KEY in headers and VERSION in headers):
+            return None
+        return self._records.opening(headers[KEY], headers[VERSION], due_in_s, queue)
+
+    def _write(self, change: OpenJob | EndJob, *, waits: bool = False) -> int | None:
+        """Have a change delivered, and return its stamp if the store has confirmed it."""
+        assert self._records is not None
+        if self._is_child and self._relay is not None:
+            return _ask_parent(self._relay, change, waits=waits)
+        confirmed = Future[int | None]()
         try:
-            if self._is_child and self._relay is not None:
-                reply = self._relay.ask(json.encode(write), _RELAY_S)
-                return json.decode(reply, type=_Outcome)
-            if internals_of(self._node).connected.loop is running_loop():
-                return _Outcome(
-                    problem="sending blocks the event loop in which the node runs; call"
-                    " node.start_in_thread() before the server starts"
-                )
-            return self._node.run_sync(self._perform(write))
-        except (OSError, PeerUpgradeError) as error:
-            return _Outcome(problem=str(error))
-
-    # --- in the node's event loop -----------------------------------------------------------------
-
-    async def _perform(self, write: _Write) -> _Outcome:
-        assert self._backlog is not None
-        if write.version is None:
-            await asyncio.wait([self._spawn(self._remove(write.key))], timeout=_WRITE_S)
-            return _Outcome()
-        if failure := self._store_failure():
-            return _Outcome(problem=failure[:_PROBLEM_CHARS_MAX])
-        if write.key:
-            headers = {KEY: write.key, VERSION: write.version}
-            renewal = self._spawn(self._backlog.fail(headers, due_in_s=write.due_in_s))
-            await asyncio.wait([renewal], timeout=_WRITE_S)
-            return _Outcome()
-        try:
-            return _Outcome(await self._add(write.version, write.due_in_s))
+            self._records.hand_over(change, confirmed.set_result if waits else None)
         except PeerUpgradeError as error:
-            return _Outcome(problem=str(error)[:_PROBLEM_CHARS_MAX])
-
-    async def _add(self, version: str, due_in_s: float) -> str:
-        assert self._backlog is not None
-
-        def withdraw(late: asyncio.Task[dict[str, str]]) -> None:
-            if not late.cancelled() and late.exception() is None:
-                self._remove_later(late.result()[KEY])
-
-        adding = self._spawn(self._backlog.add(version, due_in_s=due_in_s))
-        is_done = False
-        try:  # a signal may interrupt the caller, as when beat is stopped
-            is_done = bool((await asyncio.wait([adding], timeout=_WRITE_S))[0])
-        finally:
-            if not is_done:
-                adding.add_done_callback(withdraw)
-        if not is_done:
-            raise UnavailableError(f"the store has not answered within {_WRITE_S:g} s")
-        return adding.result()[KEY]
-
-    async def _remove(self, key: str) -> None:
-        if not await self._has_removed(key):
-            self._remove_later(key)
-
-    async def _has_removed(self, key: str) -> bool:
-        assert self._backlog is not None
-        return not self._store_failure() and await self._backlog.remove({KEY: key})
-
-    def _remove_later(self, key: str) -> None:
-        async def clean() -> None:
-            while self._left_over:
-                if await self._has_removed(self._left_over[0]):
-                    self._left_over.popleft()
-                else:
-                    await asyncio.sleep(_AGAIN_S)
-
-        self._left_over.append(key)
-        if self._cleaning is None or self._cleaning.done():
-            self._cleaning = self._spawn(clean())
-
-    def _store_failure(self) -> str:
-        return masked(internals_of(self._node).membership.store_failure)
-
-    def _spawn(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
-        task = asyncio.create_task(work)
-        self._running.add(task)
-        task.add_done_callback(self._running.discard)
-        return task
+            if not self._has_warned:
+                self._has_warned = True
+                _log.warning("This process cannot record its tasks in the backlog: %s", error)
+            return None
+        # The node's own event loop cannot wait for itself.
+        if waits and internals_of(self._node).connected.loop is not running_loop():
+            wait_done(confirmed, _WAIT_S)
+        return confirmed.result() if confirmed.done() else None
 
 
-def _sender() -> tuple[int, int]:
-    return os.getpid(), threading.get_ident()
+def _ask_parent(relay: Relay, change: OpenJob | EndJob, *, waits: bool) -> int | None:
+    request = msgpack.encode((change, None) if isinstance(change, OpenJob) else (None, change))
+    with suppress(OSError):  # the parent hangs, or has died
+        if waits:
+            return msgpack.decode(relay.ask(request, _WAIT_S), type=int | None)
+        relay.tell(request, _WAIT_S)
+    return None

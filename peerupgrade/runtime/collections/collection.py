@@ -132,7 +132,7 @@ class Access:
         registered: Is called with the name of a collection and its new format.
         is_outage: Tells whether only the store keeps the node from writing.
         asks_version: Is called when the program may be waiting for a format that is not active yet.
-        author: Returns the master job or hook that is writing to the collection of this name.
+        author: Returns the master job or hook that is writing.
     """
 
     call: Callable[[DataRequest], Awaitable[Reply]]
@@ -144,7 +144,23 @@ class Access:
     registered: Callable[[str, Version], None] = lambda _collection, _format: None
     is_outage: Callable[[], bool] = lambda: False
     asks_version: Callable[[], None] = lambda: None
-    author: Callable[[str], Author | None] = lambda _collection: None
+    author: Callable[[], Author | None] = lambda: None
+
+    def writer(self) -> tuple[Origin, Version]:
+        """Return `current_writer`, or raise `StaleVersionError` if the node may not write."""
+        writer = self.current_writer()
+        if writer is None:
+            obstacle = self.obstacle()
+            why = f" ({obstacle})" if obstacle else ""
+            kind = OutageError if self.is_outage() else StaleVersionError
+            raise kind(f"the node does not operate now{why}", hint=_RETRY)
+        return writer
+
+    def stale_error(self, origin: Origin, operating: Version, reason: str) -> StaleVersionError:
+        """Return the error for a write that the store has refused as outdated."""
+        cause = _STALE_CAUSES.get(reason, _SERVER_BEHIND)
+        kind = OutageError if reason != "acting" and self.is_outage() else StaleVersionError
+        return kind(f"node {origin.id!r} can no longer write at {operating}: {cause}", hint=_RETRY)
 
 
 class Collection(Generic[Value]):
@@ -205,7 +221,7 @@ class Collection(Generic[Value]):
             StaleVersionError: The node may not serve now.
         """
         self._access.asks_version()
-        _, operating = self._writer()
+        _, operating = self._access.writer()
         return self.formats.written_at(operating)
 
     # --- reading ----------------------------------------------------------------------------------
@@ -378,12 +394,7 @@ class Collection(Generic[Value]):
                     " '{ann}:1' and '{ann}:2', or write them one by one",
                 )
             case Stale(reason):
-                cause = _STALE_CAUSES.get(reason, _SERVER_BEHIND)
-                is_outage = reason != "acting" and self._access.is_outage()
-                raise (OutageError if is_outage else StaleVersionError)(
-                    f"node {origin.id!r} can no longer write at {operating}: {cause}",
-                    hint=_RETRY,
-                )
+                raise self._access.stale_error(origin, operating, reason)
             case _:
                 raise DataError(f"unexpected reply of the store: {reply!r}", hint="report this bug")
 
@@ -395,7 +406,7 @@ class Collection(Generic[Value]):
         """
         if self._access.current_writer() is None:
             await self._access.catch_up(None, "")
-        origin, operating = self._writer()
+        origin, operating = self._access.writer()
         needs_newer = True  # unless the changes can be written as they were meant
         try:
             target = self.formats.written_at(operating)
@@ -406,7 +417,7 @@ class Collection(Generic[Value]):
             if needs_newer and any(version > operating for version in self.formats.versions):
                 self._access.asks_version()
         self._check_size(wire)
-        author = self._access.author(self.name)
+        author = self._access.author()
         reply = await self._ask(Write(origin, self.name, wire, author=author))
         if author is not None and reply == Stale("replaced"):
             raise _replaced_error(self.name, author)
@@ -428,15 +439,6 @@ class Collection(Generic[Value]):
             )
 
     # --- requests ---------------------------------------------------------------------------------
-
-    def _writer(self) -> tuple[Origin, Version]:
-        writer = self._access.current_writer()
-        if writer is None:
-            obstacle = self._access.obstacle()
-            why = f" ({obstacle})" if obstacle else ""
-            kind = OutageError if self._access.is_outage() else StaleVersionError
-            raise kind(f"the node does not operate now{why}", hint=_RETRY)
-        return writer
 
     def _record(self, key: str, stored: StoredDocument) -> Record[Value]:
         try:

@@ -23,7 +23,7 @@ class Relay:
         self._loop, self._answer = loop, answer
         self._requests, self._to_parent = socket.socketpair(type=socket.SOCK_DGRAM)
         self._requests.setblocking(False)
-        self._replies = set[asyncio.Task[None]]()
+        self._replies = set[asyncio.Future[bytes | None]]()
         loop.call_soon_threadsafe(loop.add_reader, self._requests, self._receive)
 
     def ask(self, request: bytes, timeout_s: float) -> bytes:
@@ -42,13 +42,22 @@ class Relay:
                 return reply
         raise ConnectionError("the parent process has not answered")
 
+    def tell(self, request: bytes, timeout_s: float) -> None:
+        """In a child, send a short request whose reply does not matter.
+
+        Raises:
+            OSError: The parent has not taken it in time.
+        """
+        self._to_parent.settimeout(timeout_s)
+        self._to_parent.send(request)
+
     def _receive(self) -> None:
         with suppress(BlockingIOError):
             request, descriptors, *_ = socket.recv_fds(self._requests, _BYTES_MAX, 1)
-            for descriptor in descriptors:
-                reply = self._loop.create_task(self._reply(request, descriptor))
-                self._replies.add(reply)
-                reply.add_done_callback(self._replies.discard)
+            work = self._reply(request, *descriptors) if descriptors else self._answer(request)
+            reply = asyncio.ensure_future(work)
+            self._replies.add(reply)
+            reply.add_done_callback(self._replies.discard)
 
     async def _reply(self, request: bytes, descriptor: int) -> None:
         with socket.socket(fileno=descriptor) as child:

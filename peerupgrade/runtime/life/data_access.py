@@ -10,7 +10,7 @@ from peerupgrade.core.membership.serving import (
     needs_only_store,
 )
 from peerupgrade.core.messages.replies import Reply
-from peerupgrade.core.messages.requests import Author, DataRequest, Origin
+from peerupgrade.core.messages.requests import DataRequest, Origin
 from peerupgrade.core.model.versions import Version
 from peerupgrade.runtime.collections.authors import current_author
 from peerupgrade.runtime.collections.collection import Access
@@ -44,11 +44,6 @@ def data_access(declared: Declaration, process: Process) -> Access:
     def asks_version() -> None:
         declared.startup.has_asked = True
 
-    def author(collection: str) -> Author | None:
-        # A queue takes the job of a replaced sender all the same, so its record must be written.
-        found = current_author(declared.application)
-        return None if found is None or collection in declared.application.backlogs else found
-
     latency = declared.application.latency
     return Access(
         call,
@@ -60,7 +55,7 @@ def data_access(declared: Declaration, process: Process) -> Access:
         registered,
         partial(_is_outage, process),
         asks_version,
-        author,
+        partial(current_author, declared.application),
     )
 
 

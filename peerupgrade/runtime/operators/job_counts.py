@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from contextlib import suppress
 from functools import cache
 
@@ -13,19 +12,21 @@ from peerupgrade.adapters.ports import Store
 from peerupgrade.core.data.open_jobs import (
     SCHEDULE,
     BacklogCount,
-    JobGroup,
     OpenJobs,
+    backlog_count,
     is_job_record,
     is_newer_job,
+    job_version,
     possible_backlogs,
 )
 from peerupgrade.core.data.progress import format_version
-from peerupgrade.core.messages.replies import Scanned
-from peerupgrade.core.messages.requests import Scan
+from peerupgrade.core.messages.replies import JobsCounted, Scanned
+from peerupgrade.core.messages.requests import CountJobs, Scan
 from peerupgrade.core.model.snapshot import FormedSnapshot
 from peerupgrade.core.model.versions import Version
 
 _PAGE = 1000
+_SAMPLE = 100
 _READING_S = 2.0  # for each backlog, because a long queue must not delay a rollback
 
 
@@ -43,25 +44,33 @@ async def count_open_jobs(
     return [one for one in counts if one.jobs or one.schedules or not one.is_complete]
 
 
-async def read_backlog(store: Store, snapshot: FormedSnapshot, name: str) -> BacklogCount:  # noqa: ARG001
-    """Count the open jobs of a backlog. A collection that is no backlog has none."""
+async def read_backlog(store: Store, snapshot: FormedSnapshot, name: str) -> BacklogCount:
+    """Count the open jobs of a backlog. A collection that is no backlog has none.
+
+    That is one step, unless the store has to repair its index, which the next call then continues.
+    """
+    is_announced = possible_backlogs(snapshot).get(name)
+    if not is_announced and not await _has_job_records(store, snapshot.record.scheme, name):
+        return BacklogCount()
     clock = asyncio.get_running_loop().time
-    limit_s, cursor, found = clock() + _READING_S, "", dict[str, str]()
-    while cursor != "0" and clock() < limit_s:
-        reply = await store.call(Scan(name, cursor or "0", _PAGE))
-        if not isinstance(reply, Scanned):
+    limit_s, count = clock() + _READING_S, BacklogCount(is_exact=False)
+    while not count.is_exact and clock() < limit_s:
+        reply = await store.call(CountJobs(name))
+        if not isinstance(reply, JobsCounted):
             break
-        for key, document in reply.documents:
-            if (value := _value(document.payload)) is None or not is_job_record(key, value):
-                return BacklogCount()
-            found[key] = value
-        cursor = reply.cursor
-    jobs = Counter(value for key, value in found.items() if not key.startswith(SCHEDULE))
-    return BacklogCount(
-        tuple(JobGroup(version, "", number, number) for version, number in jobs.items()),
-        tuple((key, value) for key, value in found.items() if key.startswith(SCHEDULE)),
-        is_exact=cursor == "0",
-    )
+        count = backlog_count(reply)
+    return count
+
+
+async def _has_job_records(store: Store, scheme: str, name: str) -> bool:
+    """False if a sample shows one of the program's own collections, which must get no index."""
+    reply = await store.call(Scan(name, "0", _SAMPLE))
+    documents = reply.documents if isinstance(reply, Scanned) else ()
+    versions = {key: job_version(document.payload) for key, document in documents}
+    if not all(is_job_record(key, version) for key, version in versions.items()):
+        return False
+    # A few jobs may be those of a reverted change, whose version the cluster has forgotten.
+    return not versions or any(not one or format_version(scheme, one) for one in versions.values())
 
 
 async def _count(

@@ -9,7 +9,6 @@
 -- each change: key, format or '' to delete, payload, milliseconds to live or 0 or KEEP_TTL, expected stamp or ''.
 local id, incarnation, generation, raised_revision, layout, collection, process, epoch, job =
   string.match(ARGV[1], '^(%S+) (%S+) (%S*) (%S+) (%S+) (%S+) (%S+) ?(%d*) ?(.*)$')
-local LOST_MAX, YOUNG_MS = 2 ^ 24, 60000
 local KEEP_TTL = '-1'
 local refused = stale(id, incarnation, generation, raised_revision, layout)
 if refused then
@@ -41,23 +40,6 @@ local function has_forbidden_format()
     end
   end
   return false
-end
-
--- Readers may know stamps of writes that this server process has lost, so none is used again. If a
--- collection is missing in a cluster that is not new, all of it may be lost.
--- An anonymous store may have lost writes at any moment, so its stamps keep up with the microseconds.
-local function skip_forgotten_stamps()
-  local skipped = LOST_MAX
-  if process == 'anonymous' then
-    redis.call('SADD', COLLECTIONS, collection)
-    skipped = math.max(0, time[1] * 1e6 + time[2] - (redis.call('HGET', ABOUT, 'stamp') or 0))
-  elseif redis.call('HEXISTS', ABOUT, 'stamp') == 0 then
-    redis.call('SADD', COLLECTIONS, collection)
-    local age_ms = now_ms - (redis.call('HGET', KEYS[1], 'created_at_ms') or now_ms)
-    skipped = tonumber(layout) * 2 ^ 40 + (age_ms > YOUNG_MS and age_ms or 0)
-  end
-  redis.call('HINCRBY', ABOUT, 'stamp', text(skipped))
-  redis.call('HSET', ABOUT, 'process', process)
 end
 
 -- Returns when a document that is written now expires, or '0'.
@@ -95,7 +77,7 @@ for i = 2, #ARGV, 5 do
   end
   exists[ARGV[i]] = ARGV[i + 1] ~= ''
 end
-local answer, gave_last_stamp = {'written'}, process ~= 'anonymous' and redis.call('HGET', ABOUT, 'process') == process
+local answer = {'written'}
 for i = 2, #ARGV, 5 do
   local key, format, ttl_ms = ARGV[i], ARGV[i + 1], ARGV[i + 3]
   if format == '' then
@@ -106,11 +88,7 @@ for i = 2, #ARGV, 5 do
     end
     answer[#answer + 1] = 0
   else
-    if not gave_last_stamp then
-      skip_forgotten_stamps()
-      gave_last_stamp = true
-    end
-    local stamp = redis.call('HINCRBY', ABOUT, 'stamp', 1)
+    local stamp = next_stamp(collection, layout, process)
     store(key, format, text(stamp), expiry_of(key, ttl_ms), ARGV[i + 2])
     answer[#answer + 1] = stamp
   end
