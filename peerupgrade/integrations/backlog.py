@@ -62,7 +62,6 @@ class Backlog:
     def __init__(self, node: Node, name: str = "jobs", *, ttl_s: float = _DAY_S) -> None:
         self._node = node
         self._name = name
-        self._ttl_s = ttl_s
         self._jobs = node.collection(name)
         internals_of(node).application.backlogs.add(name)
         self._jobs.format(FORMAT)
@@ -237,10 +236,10 @@ class Backlog:
                 f"a {schedules[0]}{others} keeps sending jobs with its old arguments",
                 hint="create it again and delete the old one, while the scheduler runs",
             )
-        if not self._ttl_s:
+        if not self._records.ttl_s:
             return left, f"if they are lost, call Backlog.give_up(before={version!r})"
         unless = "unless its queue still has it" if self._queues else "even if it still waits"
-        lost = f"a job counts as lost {self._ttl_s:g} s after it was due or has failed"
+        lost = f"a job counts as lost {self._records.ttl_s:g} s after it was due or has failed"
         skip = f"peerupgrade data skip-migration {version} {BACKLOG_WAIT}{self._name}"
         return left, f"{lost}, {unless}; if you know that they are lost, run: {skip}"
 

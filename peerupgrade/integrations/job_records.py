@@ -56,15 +56,15 @@ class JobRecords:
 
     def __init__(self, node: Node, name: str, ttl_s: float) -> None:
         self._node, self._internals = node, internals_of(node)
-        self._name, self._ttl_s = name, ttl_s
+        self._name, self.ttl_s = name, ttl_s
 
     def opening(self, key: str, version: str, due_in_s: float = 0.0, queue: str = "") -> OpenJob:
         """Return the change that records a job."""
         due_in_ms = max(0, round(due_in_s * 1000))
         # The record of a delayed job must not expire before the job is even due.
-        ttl_ms = max(1, round(self._ttl_s * 1000)) + due_in_ms  # mutant: job delay
+        ttl_ms = max(1, round(self.ttl_s * 1000)) + due_in_ms  # mutant: job delay
         payload = msgpack.encode(version)
-        return OpenJob(key, payload, queue, due_in_ms, ttl_ms if self._ttl_s else 0)
+        return OpenJob(key, payload, queue, due_in_ms, ttl_ms if self.ttl_s else 0)
 
     def hand_over(self, change: OpenJob | EndJob, confirm: Confirm | None = None) -> None:
         """From any thread, give a change to the node's outbox, which calls `confirm` in its loop.

@@ -320,11 +320,22 @@ _CHANGES = {
         ("R29b", "count > tonumber(request.budget)"),
         ("R29c", "«request.token ~= ''» and missing", "true"),
     ],
+    "_stamps": [("R39 stamps", "2 ^ 40", "0")],
+    "_job_index": [("job mark", "(redis.call('HGET', STATE, 'mark') or ' ') == mark()", "true")],
+    "count_jobs": [
+        ("job surplus", "redis.call('HLEN', ENTRIES) == redis.call('HLEN', DATA)", "true"),
+        ("job repair", "math.abs(now_ms - at_ms) > ABANDONED_MS"),
+    ],
+    "track_jobs": [
+        ("R8", "if «refused»"),
+        ("R39", "(redis.call('HGET', KEYS[1], 'layout') or '0') ~= layout"),
+        ("job ended", "not «has_ended(key)»"),
+        ("job foreign", "if «was_current»", "true"),
+    ],
     "write": [
         ("R8", "if «refused»"),
         ("R8d", "allowed and not allowed[format]"),
         ("R37 format", "newer[format]"),
-        ("R39 stamps", "2 ^ 40", "0"),
         ("R39 expiry", "or «ARGV[i + 3] == KEEP_TTL»"),
         ("kept expiry", "ARGV[i + 3] == KEEP_TTL and is_gone"),
         ("deleted skip", "redis.call('HDEL', SKIPPED, key)", ""),

@@ -310,6 +310,24 @@ async def write_of_a_job(stage, kind):
     return [request, SCAN]
 
 
+@example(r.TrackJobs)
+async def jobs(stage, kind):
+    first, second = "a" * 32, "b" * 32
+    await stage.call(
+        r.TrackJobs("notes", (r.OpenJob(first, b"\xa11"), r.OpenJob(second, b"\xa11")))
+    )
+    both = (full(r.OpenJob, key=first, payload=b"\xa12", renews=True), full(r.EndJob, key=second))
+    request = full(kind, collection="notes", changes=both, origin=writer(stage), layout=0)
+    late = r.TrackJobs("notes", (r.OpenJob(second, b"\xa11"),))
+    return [request, late, SCAN, r.CountJobs("notes")]
+
+
+@example(r.CountJobs)
+async def open_jobs(stage, kind):
+    await jobs(stage, r.TrackJobs)
+    return [full(kind, collection="notes")]
+
+
 @example(r.Fetch)
 async def documents(stage, kind):
     await write_notes(stage)

@@ -92,7 +92,7 @@ async def until_late_jobs_hold_the_upgrade(node, backlog, queue):
 @pytest.mark.parametrize("where", ["list", "list of its task", "stream", "killed worker"])
 async def test_a_late_taskiq_job_counts_while_its_queue_has_it(store, tmp_path, where):
     node, backlog = make_node(store, tmp_path)
-    backlog._ttl_s = 0.1
+    backlog._records.ttl_s = 0.1
     broker = offered(taskiq_redis, "ListQueueBroker" if "list" in where else "RedisStreamBroker")(
         store
     )
@@ -123,7 +123,7 @@ async def test_a_late_taskiq_job_counts_while_its_queue_has_it(store, tmp_path, 
 )
 async def test_a_late_faststream_message_counts_while_its_queue_has_it(store, tmp_path, queue):
     node, backlog = make_node(store, tmp_path)
-    backlog._ttl_s = 0.1
+    backlog._records.ttl_s = 0.1
     broker, done = RedisBroker(store, middlewares=[node_middleware(node, backlog)]), []
     watch_queues(broker, backlog)
 
@@ -309,7 +309,7 @@ async def test_arq_jobs_that_end_without_a_hook_are_not_waited_for(store, tmp_pa
 @pytest.mark.filterwarnings("ignore:Call to deprecated close")  # by arq
 async def test_arq_jobs_are_waited_for_as_long_as_arq_has_them(store, tmp_path):
     node, backlog = make_node(store, tmp_path)
-    backlog._ttl_s = 0.5
+    backlog._records.ttl_s = 0.5
     redis = await create_pool(RedisSettings.from_dsn(store))
     async with node:
         later = datetime.now(UTC) + timedelta(minutes=1)

@@ -16,12 +16,13 @@ import kombu.pools
 import pytest
 import pytest_asyncio
 from celery import Celery, chain, chord, signals
+from celery.exceptions import SoftTimeLimitExceeded
 from kombu.exceptions import EncodeError
 
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.integrations.backlog import KEY, VERSION, Backlog
-from peerupgrade.integrations.celery import add_node, tasks
+from peerupgrade.integrations.celery import add_node, records
 from peerupgrade.testing.child import Child
 from tests.support.proxy import Proxy
 from tests.support.rabbitmq import rabbitmq
@@ -54,6 +55,12 @@ class Shop:
 
     async def member(self, installed, **more):
         return await self.stack.enter_async_context(self.node(installed, **more))
+
+    async def watcher(self):
+        """Return a member that reads the backlog, whatever happens to the link."""
+        node = await self.member("2", store=self.direct)
+        node.collection("jobs").format("0")
+        return node
 
     def app(self):
         app = Celery(broker=self.broker, backend=self.direct, set_as_current=False)
@@ -137,7 +144,6 @@ async def shop_in(home):
             yield shop
         finally:
             link.heal()
-            signals.before_task_publish.disconnect(dispatch_uid=tasks.__name__)
             for child in shop.children:
                 print(child.text()[-6000:])
 
@@ -354,22 +360,88 @@ async def test_tasks_are_sent_and_done_without_the_store(shop, outage, caplog):
     for number in range(3):
         await send(app, "forward", number)
         assert await shop.seen(number, "sent") == ("2",)
-    assert caplog.text.count("is sent without a record in the backlog") == 1
+    await send(app, "look", "later", countdown=3600)
+    assert caplog.text.count("cannot be updated now") == 1
     shop.link.heal()
-    watcher = await shop.member("2", store=shop.direct)
-    watcher.collection("jobs").format("0")
-    if outage == "refuse":  # a stalled request may still arrive, although it has timed out
-        await until_recorded(watcher, [])
+    await until_recorded(await shop.watcher(), ["2"])
+
+
+@pytest.mark.parametrize("protocol", [pytest.param(1, marks=trial), 2])
+async def test_a_task_keeps_the_version_under_which_its_arguments_were_written(shop, protocol):
+    old = await shop.sender("1")
+    old.conf.task_protocol = protocol
+    await send(old, "repeat", "retried")
+    for how in ("same", "changed"):
+        await send(old, "resend", how)
+    for how in ("task", "group") if protocol == 2 else ():
+        steps = [old.signature("hand_over", [how]), old.signature("look", [how], immutable=True)]
+        await asyncio.to_thread(chain(*steps, app=old).apply_async, ignore_result=True)
+    await asyncio.to_thread(old.node.stop_thread)
+    new = await shop.sender("2")
+    await until(lambda: new.node.is_active("2"))
+    await shop.worker(variables={"PROTOCOL": str(protocol)})
+    await shop.seen("retried 2")
+    (shop.home / "retried").touch()
+    for key in ("retried", "same", "task", "group")[: 2 * protocol]:
+        assert (key, await shop.seen(key, "sent")) == (key, ("1",))
+    assert await shop.seen("changed again", "sent") == ("2",)
+    await until_recorded(new.node, [])
+
+
+def published(app, *args, **options):
+    """Send a task, and return the headers with which it has left."""
+    seen = {}
+
+    def note(headers, **_):
+        seen.update(headers)
+
+    signals.after_task_publish.connect(note)
+    try:
+        app.send_task("look", args, ignore_result=True, **options)
+    finally:
+        signals.after_task_publish.disconnect(note)
+    return seen
 
 
 async def test_headers_that_were_copied_from_another_task_are_not_sent(shop):
-    add_node(shop.app(), shop.node("2"))  # a node that has not started has no version to send
-    headers = {"id": "new", "theirs": "kept", VERSION: "1", KEY: "of another task"}
-    signals.before_task_publish.send("look", headers=headers)
-    assert headers == {"id": "new", "theirs": "kept"}
+    app = shop.app()
+    add_node(app, shop.node("2"))  # a node that has not started has no version to send
+    headers = published(app, headers={"theirs": "kept", VERSION: "1", KEY: "of another task"})
+    assert (headers["theirs"], VERSION in headers, KEY in headers) == ("kept", False, False)
+
+
+async def test_the_tasks_of_another_application_are_left_alone(shop):
+    app = await shop.sender("2")
+    assert VERSION not in await asyncio.to_thread(published, shop.app())
+    assert (await asyncio.to_thread(published, app))[VERSION] == "2"
+    assert await recorded(app.node) == ["2"]
+
+
+async def test_a_soft_time_limit_that_strikes_while_a_task_is_recorded_reaches_the_sender(
+    shop, monkeypatch
+):
+    def strike(*_):
+        raise SoftTimeLimitExceeded
+
+    app = await shop.sender("2")
+    monkeypatch.setattr(records, "wait_done", strike)
+    with pytest.raises(SoftTimeLimitExceeded):
+        await send(app, "look", "interrupted")
+    monkeypatch.undo()
+    await send(app, "look", "sent")
+    assert await recorded(app.node) == ["2"]
 
 
 @trial
+async def test_a_worker_records_a_task_whose_sender_has_ended_during_an_outage(shop):
+    app = await shop.sender("2")
+    await shop.worker(store=shop.direct)
+    shop.link.refuse()
+    await send(app, "look", "later", countdown=3600)
+    await asyncio.to_thread(app.node.stop_thread)
+    await until_recorded(await shop.watcher(), ["2"])
+
+
 async def test_a_send_that_fails_leaves_no_record(shop):
     app = await shop.sender("2")
 
@@ -386,12 +458,12 @@ async def test_a_send_that_fails_leaves_no_record(shop):
     assert await recorded(app.node) == ["2"]
 
 
-async def test_a_sender_that_blocks_the_loop_of_its_node_is_told_what_to_do(shop, caplog):
+async def test_a_sender_that_blocks_the_loop_of_its_node_records_its_task_afterwards(shop):
     app, node = shop.app(), shop.node("2")
     add_node(app, node, Backlog(node))
     async with node:
         app.send_task("look", ["in the loop"], ignore_result=True)
-    assert "node.start_in_thread()" in caplog.text
+    assert await recorded(await shop.watcher()) == ["2"]
 
 
 @trial

@@ -160,7 +160,7 @@ async def test_a_retry_is_still_a_job_of_its_old_version(cluster, program, retry
 @pytest.mark.parametrize("retried", [False, True])
 async def test_a_scheduled_job_is_waited_for(cluster, program, retried):
     app = program("taskiq_app")
-    app.backlog._ttl_s = 60
+    app.backlog._records.ttl_s = 60
     source = Schedules()
     if retried:
         retry = offered(taskiq, "SmartRetryMiddleware")
@@ -194,7 +194,7 @@ async def test_a_repeated_schedule_is_waited_for_until_it_is_replaced(
     cluster, program, caplog, when
 ):
     app, source = program("taskiq_app"), Schedules()
-    app.backlog._ttl_s = 5
+    app.backlog._records.ttl_s = 5
     schedule = offered(app.send_mail.kicker(), f"schedule_by_{next(iter(when))}")
     scheduler = TaskiqScheduler(app.broker, [source])
     async with app.node:
@@ -235,7 +235,7 @@ async def test_a_job_that_the_scheduler_could_not_send_still_waits(cluster, prog
 
 async def test_without_a_time_limit_lost_jobs_count_until_they_are_given_up(cluster, program):
     app = program("taskiq_app")
-    app.backlog._ttl_s = 0
+    app.backlog._records.ttl_s = 0
     async with app.node:
         await app.backlog.add("1.0")
         app.node.installed_changed("2.0")

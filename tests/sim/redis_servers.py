@@ -30,6 +30,7 @@ _Reads: TypeAlias = (
     | requests.ReadCheckIns
     | requests.Fetch
     | requests.Scan
+    | requests.CountJobs
 )
 # Requests that are acknowledged only once a replica has them.
 _Promise: TypeAlias = (

@@ -14,6 +14,8 @@ NOT_A_NODES = (
     *get_args(requests.OperatorRequest),
     requests.Resolve,
     requests.Write,
+    requests.TrackJobs,
+    requests.CountJobs,
     requests.SaveHook,
     requests.Fence,
     requests.Import,

@@ -7,7 +7,7 @@ import signal
 import time
 from pathlib import Path
 
-from celery import Celery, Task
+from celery import Celery, Task, group
 from celery.exceptions import Ignore
 
 import peerupgrade
@@ -17,6 +17,7 @@ from peerupgrade.integrations.celery import add_node
 node = peerupgrade.Node(peerupgrade.Settings.from_env())
 app = Celery(broker=os.environ["BROKER"], backend=os.environ["RESULTS"])
 app.conf.task_acks_late = bool(os.environ.get("ACKS_LATE"))
+app.conf.task_protocol = int(os.environ.get("PROTOCOL", "2"))
 app.conf.beat_schedule = {"tick": {"task": "look", "schedule": 0.3, "args": ["tick"]}}
 backlog = Backlog(node)
 if node.settings.installed != "1":
@@ -29,6 +30,10 @@ add_node(app, node, backlog)
 def note(key, **seen):
     with Path("seen").open("a") as file:
         file.write(json.dumps({"key": key, "pid": os.getpid(), **seen}) + "\n")
+
+
+def sent_under(task):
+    return task.request.get(VERSION) or (task.request.headers or {}).get(VERSION)
 
 
 def wait_for(name):
@@ -59,12 +64,27 @@ def repeat(self, key):
     if not Path(key).exists():
         note(f"{key} {self.request.retries}")
         raise self.retry(countdown=0.1)
-    note(key, sent=self.request.get(VERSION), gate=node.is_active("2"))
+    note(key, sent=sent_under(self), gate=node.is_active("2"))
 
 
 @app.task(name="forward")
 def forward(key):
     look.delay(key)
+
+
+@app.task(name="resend", bind=True)
+def resend(self, key):
+    if key.endswith("again") or Path(f"{key} sent").exists():
+        note(key, sent=sent_under(self))
+    else:
+        Path(f"{key} sent").touch()
+        resend.delay(key=key if key == "same" else f"{key} again")
+
+
+@app.task(name="hand_over", bind=True)
+def hand_over(self, how):
+    step = look.si(f"step of {how}")
+    raise self.replace(step if how == "task" else group(step))
 
 
 @app.task(name="end", throws=(KeyError,))

@@ -32,6 +32,7 @@ local function end_job(key, remembered_ms)
   end
   if remembered_ms ~= '0' then
     redis.call('ZADD', ENDED, text(now_ms + remembered_ms), key)
+    redis.call('SADD', COLLECTIONS, collection)
   end
 end
 
