@@ -174,6 +174,7 @@ MEASURED = {
     ("name", "options"),
     [
         ("collections", ["--scale", "0.02"]),
+        pytest.param("backlog", ["--scale", "0.01", "--trials", "2"], marks=pytest.mark.trial),
         pytest.param("embedding", ["--scale", "0.01", "--trials", "1"], marks=pytest.mark.trial),
         ("gossip_packets", ["--scale", "0.01"]),
         pytest.param("raise_packets", [], marks=pytest.mark.trial),

@@ -2,6 +2,7 @@
 
 A plain `Write` stands for release 0.6.0, which changes the records without the index.
 """
+# ruff: noqa: F811 - the fixtures are imported
 
 import pytest
 from msgspec import msgpack

@@ -15,7 +15,7 @@ from peerupgrade.adapters.memory_store.documents import (
     stale_reply,
 )
 from peerupgrade.adapters.memory_store.state import CollectionState, JobEntry, Transaction
-from peerupgrade.core.data.open_jobs import FORMAT, SCHEDULE, is_job_record, job_version
+from peerupgrade.core.data.open_jobs import FORMAT, SCHEDULE, is_job_record
 from peerupgrade.core.messages.replies import JobsCounted, Reply, Stale, Written
 from peerupgrade.core.messages.requests import CountJobs, Delete, EndJob, OpenJob, Put, TrackJobs
 
@@ -64,7 +64,7 @@ def count_jobs(tx: Transaction, request: CountJobs) -> JobsCounted:
     for key, document in backlog.documents.items():
         if not is_expired(tx, document):
             entry = backlog.jobs.get(key, JobEntry(key if key.startswith(SCHEDULE) else ""))
-            is_job = is_job_record(key, job_version(document.payload))
+            is_job = key in backlog.jobs or (is_job_record(key, "") and 0 not in document.payload)
             group = (document.payload if is_job else b"", entry.queue)
             every[group] += 1
             due[group] += entry.due_ms <= tx.now_ms
