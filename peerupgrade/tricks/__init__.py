@@ -44,6 +44,7 @@ Inside of an integration or a step. Each can go when its library offers what is 
 - `integrations/django/defaults.py` lets the schema editor remake a table: a public method for it.
 - `integrations/django/management/commands/migrate.py` swaps the executor: an attribute for it.
 - `integrations/arq.py` wraps the jobs and hooks of the class that it decorates: middlewares.
+- `integrations/celery/sending.py` wraps one application's function for sending: a hook around it.
 - `integrations/celery/tasks.py` wraps `before_start` of each task: a signal that can stop a task.
 - `integrations/faststream.py` checks the source of a private module, and replaces `key_for` on its
   copies of a batch: a documented subscriber, and headers for each message.
