@@ -24,6 +24,8 @@ from contextvars import ContextVar, copy_context
 from importlib import import_module
 from typing import Any, ParamSpec, TypeVar
 
+from peerupgrade.errors import ConfigError
+
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
@@ -35,6 +37,19 @@ def has_green_threads() -> bool:
     """Return True if gevent has replaced the threads of this process by greenlets."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
+def refuse_eventlet() -> None:
+    """Raise `ConfigError` if eventlet has replaced the threads of this process by greenlets.
+
+    The node's event loop would run in one of them, and so seem to run in all the others.
+    """
+    patcher = sys.modules.get("eventlet.patcher")
+    if patcher is not None and patcher.is_monkey_patched("thread"):
+        raise ConfigError(
+            "a node cannot run under eventlet, because it needs a real thread",
+            hint="use gevent, as in `celery worker --pool gevent` or `gunicorn -k gevent`",
+        )
 
 
 def unpatched(module: str, name: str) -> Any:

@@ -14,6 +14,7 @@ from peerupgrade.api.structs.status import Finding, Why
 from peerupgrade.core.assessment.assess import Assessment
 from peerupgrade.core.assessment.unchecked import unchecked_of
 from peerupgrade.core.data.open_jobs import possible_backlogs
+from peerupgrade.core.data.put_back import put_back_warnings
 from peerupgrade.core.explain.gossip_faults import gossip_faults
 from peerupgrade.core.reasons.migration_reasons import missed_warning
 
@@ -32,7 +33,7 @@ async def read_remarks(view: NodeView, report: ClusterReport) -> Why:
 
 def why_of(view: NodeView, report: ClusterReport, remarks: Why, members: Iterable[Member]) -> Why:
     """Build the whole response of `/v1/why`, with the result of `read_remarks`."""
-    warnings = (*remarks.warnings, *_gossip_findings(view, report))
+    warnings = (*remarks.warnings, *_put_back_findings(report), *_gossip_findings(view, report))
     why = responses.why_response(report, remarks.refused_notifications, warnings)
     return replace(why, unchecked=unchecked_in(report, members))
 
@@ -53,6 +54,16 @@ async def read_assessment(view: NodeView, report: ClusterReport) -> Assessment:
     members = members_in(view, report)
     why = why_of(view, report, await read_remarks(view, report), members)
     return assess_answers(responses.upgrade_response(report, view.gossip()), members, why)
+
+
+def _put_back_findings(report: ClusterReport) -> list[Finding]:
+    """Warn about the queued jobs that living workers leave to another release."""
+    if not report.live or report.snapshot is None or report.snapshot.record is None:
+        return []
+    members = report.snapshot.members.values()
+    workers = [one for one in members if one.process.put_back and report.liveness.is_alive(one.id)]
+    found = put_back_warnings(report.snapshot.record.scheme, workers)
+    return [Finding("warning", "jobs", evidence, remedy) for evidence, remedy in found]
 
 
 def _gossip_findings(view: NodeView, report: ClusterReport) -> list[Finding]:

@@ -13,6 +13,8 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import pickle
+import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
@@ -22,14 +24,16 @@ from pkgutil import resolve_name
 from typing import Any, TypeVar
 from uuid import uuid4
 
-from arq import ArqRedis, func
+from arq import ArqRedis, Retry, func
 from arq.cron import CronJob
 from arq.jobs import Job
 from redis.exceptions import RedisError
 
-from peerupgrade.errors import PeerUpgradeError, SuspendedError
+from peerupgrade.errors import PeerUpgradeError, RefusedError, SuspendedError
 from peerupgrade.integrations.backlog import Backlog, guard_job, wait_to_begin_job
 from peerupgrade.integrations.job_records import VERSION
+from peerupgrade.integrations.misfits import DELAY_S, Misfits, can_take
+from peerupgrade.integrations.redis_queues import discard_advice, is_discarded
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.node import Node, internals_of
@@ -38,6 +42,10 @@ _FORGET_S = 2.0
 _HEADERS = "peerupgrade_headers"  # argument of every job, and key in its context
 _WORKER_STOPS = "peerupgrade_worker_stops"
 _JOB_PREFIX = "arq.constants:job_key_prefix"  # of the key that exists as long as arq keeps a job
+_TRIES_PREFIX = "arq.constants:retry_key_prefix"  # of the key that counts the tries of a job
+_MISFIT = (
+    "peerupgrade_put_back"  # the function that gets the jobs which only another release can run
+)
 _HOOKS = {"on_startup", "on_job_start", "after_job_end", "on_shutdown"}
 
 _Context = dict[Any, Any]
@@ -64,6 +72,7 @@ class NodeJobs:
         _require_known_arq()
         self._node = node
         self._backlog = backlog
+        self._misfits = Misfits(node)
         self._forgetting: asyncio.Task[None] | None = None
 
     async def enqueue(
@@ -99,11 +108,14 @@ class NodeJobs:
     def worker(self, settings: _Settings) -> _Settings:
         """Decorator: make an arq settings class run the node, and keep each job at one version.
 
-        The class's own hooks, such as `on_startup`, are still called.
+        The class's own hooks, such as `on_startup`, are still called. The worker puts back a job
+        that only another release can run, unless the class has `retry_jobs = False`.
         """
         own = vars(settings)
         for name in ("functions", "cron_jobs"):
             setattr(settings, name, self.guarded(own.get(name) or ()))
+        if own.get("retry_jobs", True):  # otherwise arq ends a job that raises `Retry`
+            self._divert_misfits(settings)
         for name, hooks in {
             "on_startup": [self._start, own.get("on_startup"), self._report_startup],
             "on_job_start": [self._wait, own.get("on_job_start")],
@@ -120,6 +132,43 @@ class NodeJobs:
         """
         jobs: list[Any] = [job if isinstance(job, CronJob) else func(job) for job in functions]
         return [replace(job, coroutine=self._guard(job.coroutine)) for job in jobs]
+
+    def _divert_misfits(self, settings: Any) -> None:
+        """Give the misfits (`misfits.py`) to a function that puts them back.
+
+        arq calls no hook for a job with an unknown name. So the name is replaced while the worker
+        reads the job, which stays as it is in Redis.
+        """
+        read = vars(settings).get("job_deserializer") or pickle.loads
+        known = {job.name: job.coroutine for job in (*settings.functions, *settings.cron_jobs)}
+
+        def read_and_divert(stored: bytes) -> Any:
+            job = read(stored)
+            if "r" in job or not (headers := job.get("k", {}).get(_HEADERS)):  # "r" is a result
+                return job
+            name, kwargs = job["f"], {k: v for k, v in job["k"].items() if k != _HEADERS}
+            version = self._misfits.version_of(
+                headers, lambda: name in known and can_take(known[name], [{}, *job["a"]], kwargs)
+            )
+            return job if version is None else job | {"f": _MISFIT, "a": (name, headers), "k": {}}
+
+        settings.job_deserializer = read_and_divert
+        put_back: Any = self._put_back
+        settings.functions.append(func(put_back, name=_MISFIT, max_tries=sys.maxsize))
+
+    async def _put_back(self, context: _Context, name: str, headers: dict[str, str]) -> None:
+        redis, version = context["redis"], headers[VERSION]
+        await _return_try(context)
+        try:
+            is_unwanted = await is_discarded(redis, name, version)
+        except RedisError:  # arq would end the job for any error but `Retry`
+            is_unwanted = False
+        if is_unwanted:
+            context[_HEADERS] = headers  # so that `_record_end` deletes its record
+            raise RefusedError(f"the job {name} was discarded by an operator")
+        advice = discard_advice(redis.connection_pool, name, version)
+        self._misfits.note(context["job_id"], name, version, advice)
+        raise Retry(defer=DELAY_S)  # the job waits in Redis, so it holds back no other
 
     async def _start(self, context: _Context) -> None:
         internals_of(self._node).expect_reported_startup()
@@ -161,6 +210,7 @@ class NodeJobs:
             headers = context[_HEADERS] = options.pop(_HEADERS, {})
             # A job that failed here would be lost, although another worker can run it.
             if _WORKER_STOPS in context:  # mutant: arq stop
+                await _return_try(context)
                 raise asyncio.CancelledError  # arq gives the job to another worker
             async with guard_job(
                 self._node, None, headers, name=f"job {function.__name__}"
@@ -197,6 +247,7 @@ def _require_known_arq() -> None:
         "arq",
         {
             "job_key_prefix": lambda: resolve_name(_JOB_PREFIX),
+            "retry_key_prefix": lambda: resolve_name(_TRIES_PREFIX),
             "expires_extra_ms": lambda: "expires_extra_ms" in parameters("arq:ArqRedis"),
             # arq ignores the settings that its worker does not know.
             "the hooks of Worker": lambda: _HOOKS.issubset(parameters("arq:Worker")),
@@ -204,6 +255,12 @@ def _require_known_arq() -> None:
             "CronJob.coroutine": lambda: "coroutine" in parameters("arq.cron:CronJob"),
         },
     )
+
+
+async def _return_try(context: _Context) -> None:
+    """Do not count this try of a job that has not begun. arq drops a job that has no tries left."""
+    with suppress(RedisError):
+        await context["redis"].decr(resolve_name(_TRIES_PREFIX) + context["job_id"])
 
 
 async def _is_kept(redis: ArqRedis, job_id: str) -> bool:

@@ -6,6 +6,9 @@ from collections.abc import AsyncIterator
 from itertools import count
 from typing import Any
 
+from peerupgrade.base.wording.quoting import shell_word
+from peerupgrade.integrations.misfits import DISCARD_S
+
 _PAGE = 500
 
 
@@ -46,3 +49,26 @@ async def waiting_in_stream(
         for after in (entry["message_id"] for entry in pending):
             for _, fields in await client.xrange(key, after, after):  # none if it was deleted
                 yield fields.get(field, b"")
+
+
+def discard_advice(pool: Any, name: str, version: str) -> str:
+    """Return how an operator orders workers to discard the jobs that they put back.
+
+    The order is a key beside the queue, whose client has the connection pool `pool`, if any.
+    """
+    known = getattr(pool, "connection_kwargs", {})
+    options = {"-h": "host", "-p": "port", "-s": "path", "-n": "db"}
+    words = [
+        f"{flag} {shell_word(str(known[key]))}" for flag, key in options.items() if known.get(key)
+    ]
+    key = shell_word(_discard_key(name, version))
+    return " ".join(["run: redis-cli", *words, f"set {key} 1 ex {DISCARD_S}"])
+
+
+async def is_discarded(redis: Any, name: str, version: str) -> bool:
+    """True if an operator has given that order. It then lasts until a long queue is empty."""
+    return bool(await redis.expire(_discard_key(name, version), DISCARD_S))
+
+
+def _discard_key(name: str, version: str) -> str:
+    return f"peerupgrade-discard:{version}:{name}"

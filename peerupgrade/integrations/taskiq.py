@@ -36,10 +36,16 @@ from peerupgrade.integrations.backlog import (
 )
 from peerupgrade.integrations.job_records import KEY, VERSION
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
+from peerupgrade.integrations.taskiq_put_back import PutBack
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.node import Node
-from peerupgrade.tricks.taskiq_hooks import add_schedule_hooks, on_failed_send, seconds_until
+from peerupgrade.tricks.taskiq_hooks import (
+    add_schedule_hooks,
+    filter_received,
+    on_failed_send,
+    seconds_until,
+)
 
 log = logging.getLogger("peerupgrade")
 
@@ -55,7 +61,8 @@ class NodeMiddleware(TaskiqMiddleware):
     """Runs a node in each taskiq worker, and keeps each job at one version while it runs.
 
     Each job carries its sender's version in the label `peerupgrade-version`. Outside of workers,
-    the application itself runs the node.
+    the application itself runs the node. A worker puts back a job that only another release can
+    run.
 
     Args:
         node: A node that is not running.
@@ -86,6 +93,9 @@ class NodeMiddleware(TaskiqMiddleware):
         _require_known_taskiq()
         add_schedule_hooks(NodeMiddleware)
         super().set_broker(broker)
+        redis = functools.partial(_redis_client, broker) if _has_redis_queues(broker) else None
+        self._put_back = PutBack(self._node, self._backlog, broker, redis)
+        filter_received(broker, self._put_back.filter)
         backlog = self._backlog
         if backlog is None:
             return
@@ -110,6 +120,7 @@ class NodeMiddleware(TaskiqMiddleware):
 
     async def shutdown(self) -> None:
         """Stop the node of a worker or scheduler."""
+        await self._put_back.finish()
         if self._forgetting is not None:
             self._forgetting.cancel()
             self._forgetting = None

@@ -60,6 +60,11 @@ class Internals:
         return self._declared.config.installed
 
     @property
+    def lowest(self) -> Version:
+        """The oldest version that the `installed` release supports."""
+        return self._declared.config.lowest
+
+    @property
     def connected(self) -> ConnectedNode:
         """The node's connections; raises `UnavailableError` before its start in this process."""
         return self.process.connected()

@@ -20,7 +20,7 @@ In this folder:
 - `tricks/aiohttp_cleanup.py` changes the class of one application's `on_cleanup`, so that the node
   stops last. It can go when aiohttp has a signal after that one.
 - `tricks/taskiq_hooks.py` wraps methods of taskiq, so that upgrades wait for the right jobs. It can
-  go when taskiq tells middlewares of schedules and of failed sends.
+  go when taskiq tells middlewares of schedules, of failed sends and of unknown jobs.
 - `tricks/alembic_hooks.py` wraps two methods of Alembic's classes, so that `alembic upgrade` leaves
   contractions to the cluster. It can go when Alembic has a hook for its commands.
 
@@ -46,6 +46,9 @@ Inside of an integration or a step. Each can go when its library offers what is 
 - `integrations/arq.py` wraps the jobs and hooks of the class that it decorates: middlewares.
 - `integrations/celery/sending.py` wraps one application's function for sending: a hook around it.
 - `integrations/celery/tasks.py` wraps `before_start` of each task: a signal that can stop a task.
+- `integrations/celery/resending.py` reads the tags of a consumer: a message that names its queue.
+- `integrations/celery/processes.py` wraps the handler of SIGHUP: a restart that runs exit handlers.
+- `integrations/celery/put_back.py` wraps a consumer's handler: a signal that can keep a message.
 - `integrations/faststream.py` checks the source of a private module, and replaces `key_for` on its
   copies of a batch: a documented subscriber, and headers for each message.
 - `agent/steps/kubernetes.py` limits the size of answers: access to lightkube's HTTP client.

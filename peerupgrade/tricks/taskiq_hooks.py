@@ -34,6 +34,12 @@ def on_failed_send(broker: AsyncBroker, failed: Callable[[BrokerMessage], Awaita
     broker.kick = kick  # type: ignore[method-assign]
 
 
+def filter_received(broker: AsyncBroker, keep: Callable[[Any], Any]) -> None:
+    """Let a worker get only the messages that the generator `keep` yields from the broker's own."""
+    listen = broker.listen
+    broker.listen = lambda: keep(listen())  # type: ignore[method-assign]
+
+
 @functools.cache  # once for all brokers
 def add_schedule_hooks(kind: type) -> None:
     """Call `scheduling` and `unschedule` of each middleware of a class, and set its `sources`."""

@@ -119,6 +119,20 @@ class JobRun(Struct, frozen=True, omit_defaults=True):
     error: str = ""
 
 
+class PutBackJobs(Struct, frozen=True, order=True):
+    """The queued jobs of one name and version that a worker has lately put back.
+
+    Attributes:
+        version: The version as its sender wrote it, which the cluster may have forgotten.
+        discard: Completes the sentence "To discard them, ...", which differs between queues.
+    """
+
+    name: str
+    version: str
+    discard: str
+    count: int = 0
+
+
 class ProcessReport(Struct, frozen=True, omit_defaults=True):
     """What an embedded node has seen of its own process, for the master and for its peers.
 
@@ -139,6 +153,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         program: The command that runs in the process of an ephemeral node, whose name does not say.
         job_sources, hook_sources: Where its jobs and hooks are defined. A hook's source is named
             like the key of its progress.
+        put_back: The queued jobs that its release cannot run. Only screens read them.
     """
 
     failed: int = 0
@@ -154,6 +169,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     program: str = ""
     job_sources: Annotated[tuple[Source, ...], ANY] = ()
     hook_sources: Annotated[tuple[Source, ...], ANY] = ()
+    put_back: Annotated[tuple[PutBackJobs, ...], ANY] = ()
 
 
 NOTHING_SEEN = ProcessReport()

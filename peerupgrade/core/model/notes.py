@@ -49,6 +49,11 @@ def read_failure(text: str) -> SwitchFailure | None:
     return SwitchFailure(obstacle, text.removeprefix(obstacle.value))
 
 
+def is_queued_job(operation: str) -> bool:
+    """True if the operation that delays a switch is a job, as the queue integrations name them."""
+    return operation.startswith(("task ", "job ", "a job,"))
+
+
 def older_joined_text(names: str, release: str) -> str:
     """Return the reason of a bake time that starts over because an older release has joined."""
     return f"{names} joined with the older release {release}"

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from peerupgrade.core.model.levels import OLDEST_PEER
 from peerupgrade.core.model.member import HealthState, Member, StoppedNode, health_text
 from peerupgrade.core.model.names import names_in_prose
+from peerupgrade.core.model.notes import is_queued_job
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, Repartition
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
@@ -231,19 +232,18 @@ def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
 
 
 @reason(
-    "Wait for its end; name requests that last long in `unguarded`.",
+    "Wait for its end; name requests that last long in `unguarded`, and split long jobs.",
     Trait.MEMBER | Trait.PASSING,
 )
 def still_running(record: ClusterRecord, member: Member, since_ms: int) -> Blocker:
     """An operation that began at the previous version has not ended (R15)."""
     operation = member.obstacle_detail
     evidence = f"{operation}, holds back the switch to {record.acting}"
-    ways = (
-        wait("wait for its end"),
-        fix("name the path of such requests in `unguarded`, and guard each of their messages").only(
-            If.LASTS
-        ),
-    )
+    cure = "name the path of such requests in `unguarded`, and guard each of their messages"
+    if is_queued_job(operation):
+        evidence += "; new jobs already behave as that version"
+        cure = "stop that job or its worker, and split such jobs into shorter ones"
+    ways = (wait("wait for its end"), fix(cure).only(If.LASTS))
     return Blocker(still_running.code, member.id, since_ms, evidence, ways)
 
 

@@ -3,7 +3,7 @@
     add_node(app, node, Backlog(node))
 
 `processes.py` starts the node, `sending.py` labels each task, `tasks.py` guards it, and
-`records.py` keeps the backlog.
+`records.py` keeps the backlog. `put_back.py` returns the tasks that a worker must not run.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ def add_node(app: Celery, node: Node, backlog: Backlog | None = None) -> None:
 
     No other process starts the node because of this call, so a web server that sends tasks starts
     it itself. A worker or beat that the cluster refuses exits with status 1. While a worker may not
-    serve, it takes no tasks, and puts back those that it has fetched.
+    serve, it takes no tasks, and puts back those that it has fetched. It also puts back a task
+    that only another release can run.
 
     Every task that this application sends carries the version of its sender, in the header
     `peerupgrade-version`. Its retries, and the later tasks of its chain or chord, keep that
@@ -37,4 +38,4 @@ def add_node(app: Celery, node: Node, backlog: Backlog | None = None) -> None:
     """
     records = Records(node, backlog)
     Sending(node, records).connect(app)
-    Processes(app, node, Tasks(node, records), records).connect()
+    Processes(app, node, Tasks(app, node, records), records).connect()

@@ -6,13 +6,19 @@ node in a bootstep, before its pool forks. The children of the pool then follow 
 
 from __future__ import annotations
 
+import atexit
 import logging
+import signal
+import time
+from contextlib import suppress
 from typing import Any
 
 from celery import Celery, bootsteps, signals
 from celery.exceptions import WorkerShutdown
+from celery.worker import state
 
 from peerupgrade.errors import PeerUpgradeError
+from peerupgrade.integrations.celery.put_back import PutBack
 from peerupgrade.integrations.celery.records import Records
 from peerupgrade.integrations.celery.tasks import NO_ANSWERS, Tasks
 from peerupgrade.runtime.node import Node, internals_of
@@ -28,11 +34,12 @@ class Processes:
     def __init__(self, app: Celery, node: Node, tasks: Tasks, records: Records) -> None:
         self._app, self._node, self._tasks, self._records = app, node, tasks, records
         self._internals = internals_of(node)
+        self._put_back = PutBack(app, node, records)
         self._is_worker = self._is_paused = False
 
     def connect(self) -> None:
         """Add the bootsteps to the application, and receive its signals."""
-        start_worker, watch = self._start_worker, self._watch
+        start_worker, watch, put_back = self._start_worker, self._watch, self._put_back
 
         class StartNode(bootsteps.Step):
             def create(self, worker: Any) -> None:
@@ -41,6 +48,9 @@ class Processes:
         class WatchNode(bootsteps.StartStopStep):
             requires = ("celery.worker.consumer.tasks:Tasks",)
             _timer: Any = None
+
+            def create(self, consumer: Any) -> None:
+                put_back.attach(consumer)
 
             # Celery calls this method again for each new connection to the broker.
             def start(self, consumer: Any) -> None:
@@ -52,12 +62,12 @@ class Processes:
             def stop(self, _consumer: Any) -> None:
                 if self._timer is not None:
                     self._timer.cancel()
+                put_back.release()
 
             shutdown = stop
 
         self._app.steps["worker"].add(StartNode)
         self._app.steps["consumer"].add(WatchNode)
-        self._tasks.connect()
         signals.beat_init.connect(self._start_beat, weak=False, dispatch_uid=id(self))
 
     def _start_worker(self, worker: Any) -> None:
@@ -71,6 +81,8 @@ class Processes:
         self._tasks.connect()
         for task in self._app.tasks.values():
             self._tasks.guard(task)
+            self._put_back.watch(task)
+        self._internals.application.oldest_in_children = _oldest_task
         self._internals.expect_reported_startup()
         self._start("celery worker")
         self._records.serve_children()
@@ -80,8 +92,27 @@ class Processes:
     def _start_child(self, **_: Any) -> None:
         self._records.become_child()
 
-    def _report_startup(self, **_: Any) -> None:
-        self._node.startup_done()
+    def _report_startup(self, sender: Any, **_: Any) -> None:
+        if sender.app is self._app:
+            self._node.startup_done()
+            self._stop_before_restart()
+
+    def _stop_before_restart(self) -> None:
+        """Let the node leave its cluster before the worker restarts itself at SIGHUP.
+
+        Celery's handler registers an exit handler that closes all files and replaces the process.
+        The latest exit handler runs first, so the node's own would never run.
+        """
+        restart = signal.getsignal(signal.SIGHUP) if hasattr(signal, "SIGHUP") else None
+        if not callable(restart):
+            return
+
+        def restart_and_stop(*args: Any) -> None:
+            restart(*args)
+            atexit.register(self._node.stop_thread)
+
+        with suppress(ValueError):  # a worker in another thread gets no signals
+            signal.signal(signal.SIGHUP, restart_and_stop)
 
     def _start_beat(self, sender: Any, **_: Any) -> None:
         # In `worker --beat`, the worker has already joined under the node's name. So the beat can
@@ -112,6 +143,7 @@ class Processes:
         if error := self._lasting_error():
             _log.error("This celery worker ends, because it may not serve: %s", error)
             raise WorkerShutdown(1)
+        self._put_back.send_due()
         was_paused, self._is_paused = self._is_paused, not self._may_serve()
         if self._is_paused:
             # This is repeated in every round, because a new connection starts consuming again.
@@ -133,3 +165,17 @@ class Processes:
     def _lasting_error(self) -> BaseException | None:
         connected = self._internals.process.lifetime.connected
         return None if connected is None or self._may_serve() else connected.conditions.dismissal()
+
+
+def _oldest_task() -> tuple[str, float] | None:
+    """Return the name and the age in seconds of the task that has run for the longest time."""
+    with suppress(
+        RuntimeError, ValueError
+    ):  # the worker's thread has changed the set, or it is empty
+        began_s, name = min(
+            (request.time_start, f"task {request.name}[{request.id}]")
+            for request in tuple(state.active_requests)
+            if request.time_start
+        )
+        return name, time.time() - began_s
+    return None

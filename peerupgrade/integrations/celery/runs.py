@@ -31,6 +31,7 @@ class Run:
     followers: frozenset[str]
     guard: ExitStack = field(default_factory=ExitStack)
     is_sent_again: bool = False
+    batch: tuple[dict[str, str], ...] = ()  # the headers of each message, if the task takes several
 
 
 current_run: ContextVar[Run | None] = ContextVar("peerupgrade_celery_run", default=None)

@@ -4,25 +4,26 @@ Theory of operation: Celery only logs what a receiver of a signal raises, and th
 anyway. The one documented place that can keep a task from running is its handler `before_start`.
 So the guard begins there, and ends with the signal `task_postrun`.
 
-Most tasks are acknowledged before they run, and the broker cannot take them back. So a task is put
-back as Celery retries one: the same message is sent again.
+A task that may not begin is rejected, and `put_back.py` sends its message again.
 """
 
 from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 from weakref import WeakValueDictionary
 
-from celery import Task, signals, states
-from celery.exceptions import Ignore, Reject, TimeLimitExceeded
+from celery import Celery, Task, signals, states
+from celery.exceptions import Reject, TimeLimitExceeded
 
-from peerupgrade.core.data.open_jobs import is_newer_job
 from peerupgrade.errors import PeerUpgradeError, UnansweredGateError, UnavailableError
+from peerupgrade.integrations.celery.batches import headers_in_batch
+from peerupgrade.integrations.celery.put_back import AGAIN, why_too_new
 from peerupgrade.integrations.celery.records import Records
 from peerupgrade.integrations.celery.runs import Run, current_run, due_in_s, followers, own_headers
-from peerupgrade.integrations.job_records import VERSION
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR
 
@@ -38,8 +39,8 @@ _PUT_BACK_S = 0.2
 class Tasks:
     """The receivers of Celery's signals about tasks."""
 
-    def __init__(self, node: Node, records: Records) -> None:
-        self._node, self._records = node, records
+    def __init__(self, app: Celery, node: Node, records: Records) -> None:
+        self._app, self._node, self._records = app, node, records
         self._received = WeakValueDictionary[str, Any]()  # in the main process of a worker
 
     def connect(self) -> None:
@@ -50,6 +51,7 @@ class Tasks:
         """
         for signal, receiver in (
             (signals.task_received, self._note_received),
+            (signals.task_prerun, self._begin_batch),
             (signals.task_postrun, self._end),
             (signals.task_failure, self._end_killed),
             (signals.task_revoked, self._end_revoked),
@@ -80,8 +82,10 @@ class Tasks:
         run = Run(task, request, headers, frozenset(followers(task)))
         current_run.set(run)
         try:
-            self._check_not_too_new(run.headers.get(VERSION, ""))
-            run.guard.enter_context(self._node.guard_sync(f"task {task.name}"))
+            # The store may have stopped answering since the worker has received the task.
+            if reason := why_too_new(self._node, run.headers):
+                raise UnavailableError(reason)
+            run.guard.enter_context(self._node.guard_sync(f"task {task.name}[{request.id}]"))
             # This is the last moment: a task that has begun may have had effects, so it can only
             # fail.
             if internals_of(self._node).lacks_answers:
@@ -89,26 +93,14 @@ class Tasks:
         except PeerUpgradeError as error:
             _log.warning("The task %s[%s] is put back: %s", task.name, request.id, error)
             time.sleep(_PUT_BACK_S)
-            if task.acks_late:
-                raise Reject(str(error), requeue=True) from None
-            task.signature_from_request().apply_async()
-            raise Ignore from None
+            raise Reject(str(error), requeue=AGAIN) from None
 
-    def _check_not_too_new(self, sent_under: str) -> None:
-        """Raise `UnavailableError` if a task shows that this worker has missed a raise.
-
-        An ephemeral node serves without the store, and so cannot learn that it would be refused.
-        A node that reaches the store does run such a task, which is then left from a downgrade.
-        """
-        internals = internals_of(self._node)
-        process, installed = internals.process, internals.installed
-        state = process.gate_state()
-        is_cut_off = state.acting is None or process.lifetime.guards.now_s() >= state.lease_until_s
-        if is_cut_off and is_newer_job(self._node.scheme.text, sent_under, installed):
-            raise UnavailableError(
-                f"it was sent under {sent_under}, this worker has only {installed}, and the"
-                " store does not answer"
-            )
+    def _begin_batch(self, task: Task, args: Sequence[Any] | None, **_: Any) -> None:
+        if task.app is self._app and (batch := headers_in_batch(task, args)):
+            run = Run(task, task.request, {}, frozenset(), batch=tuple(map(own_headers, batch)))
+            current_run.set(run)
+            with suppress(PeerUpgradeError):  # nothing can keep a batch from running
+                run.guard.enter_context(self._node.guard_sync(f"task {task.name}"))
 
     def _end(self, task: Task, state: str | None, retval: object, **_: Any) -> None:
         run = current_run.get()
@@ -124,7 +116,8 @@ class Tasks:
             # Without a state, the process is being ended, and its parent deals with the record in
             # `_end_killed`.
             if state is not None and not run.is_sent_again and not _is_requeued(task, retval):
-                self._records.remove(run.headers)
+                for headers in run.batch or [run.headers]:
+                    self._records.remove(headers)
 
     def _count(self, status: int) -> None:
         # The task is counted as begun only at its end. A request that takes minutes counts as hung,
@@ -136,6 +129,8 @@ class Tasks:
     # --- tasks that the main process of a worker ends ---------------------------------------------
 
     def _note_received(self, request: Any, **_: Any) -> None:
+        if request.app is not self._app:  # the signals also fire for other applications
+            return
         self._received[request.id] = request
         headers = own_headers(request.message.headers or {})
         self._records.add_if_late(headers, due_in_s(request.request_dict))
@@ -151,14 +146,18 @@ class Tasks:
         if is_acked or not (sender.acks_late and isinstance(exception, TimeLimitExceeded)):
             self._records.remove(own_headers(request.message.headers))
 
-    def _end_revoked(self, request: Any, **_: Any) -> None:
-        self._records.remove(own_headers({**vars(request), **(request.headers or {})}))
+    def _end_revoked(self, sender: Task, request: Any, **_: Any) -> None:
+        if sender.app is self._app:
+            self._records.remove(own_headers({**vars(request), **(request.headers or {})}))
 
-    def _end_unreadable(self, message: Any, **_: Any) -> None:
+    def _end_unreadable(self, sender: Any, message: Any, **_: Any) -> None:
         """End a task that the worker has discarded, as it does if its release lacks that task."""
+        if sender.app is not self._app:
+            return
         self._count(SERVER_ERROR)
         self._records.remove(own_headers(message.headers or {}))
 
 
 def _is_requeued(task: Task, result: object) -> bool:
-    return isinstance(result, Reject) and bool(result.requeue and task.acks_late)
+    requeue = isinstance(result, Reject) and result.requeue
+    return requeue == AGAIN or bool(requeue and task.acks_late)

@@ -24,7 +24,7 @@ from concurrent.futures import Future
 from weakref import WeakSet
 
 from peerupgrade.adapters.posix import IS_POSIX, after_fork
-from peerupgrade.adapters.threads import result_of, unpatched, wait_done
+from peerupgrade.adapters.threads import refuse_eventlet, result_of, unpatched, wait_done
 from peerupgrade.core.explain.node_status import NodeStatus, node_status
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.forks import servers
@@ -131,6 +131,7 @@ class Process:
 
     async def start(self) -> None:
         """Start the node in the running event loop."""
+        refuse_eventlet()
         if self._children is None or not self._children.file.is_open:
             self._children = self._declared.mode.new_children()
         lifetime = self._next_lifetime()
@@ -154,6 +155,7 @@ class Process:
 
     def _begin_thread(self) -> Future[None] | None:
         """Begin the start in a thread, and return its outcome; None if one has begun already."""
+        refuse_eventlet()  # before a greenlet runs an event loop, which all others would see
         # Without the lock, two threads could each start a node, and only one would ever be stopped.
         with self._claiming:  # mutant: fork lock
             lifetime = self._next_lifetime()

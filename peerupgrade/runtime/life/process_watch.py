@@ -142,6 +142,7 @@ class ProcessWatch:
             program=self._name,
             job_sources=self._declared.application.master_jobs.sources,
             hook_sources=self._declared.application.hooks.sources,
+            put_back=self._declared.application.put_backs.report(now_s),
         )
 
     def _jobs(self, now_s: float) -> tuple[str, ...]:

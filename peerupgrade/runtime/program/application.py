@@ -58,6 +58,7 @@ from peerupgrade.runtime.program.health_checks import HealthChecks
 from peerupgrade.runtime.program.hook_callbacks import Hooks
 from peerupgrade.runtime.program.hook_thread import HookThread
 from peerupgrade.runtime.program.master_jobs import RegisteredJobs
+from peerupgrade.runtime.program.put_backs import PutBacks
 from peerupgrade.runtime.program.switches import SwitchCallbacks
 from peerupgrade.runtime.program.tasks import Kept, Tasks
 from peerupgrade.runtime.program.turn_callbacks import TurnCallbacks
@@ -87,6 +88,9 @@ class Application:
         switches: The callbacks that run before the node behaves as another version.
         turns: The callbacks for the steps of this node's upgrade, such as install and restart.
         backlogs: The names of the collections in which a `Backlog` records jobs.
+        put_backs: The queued jobs that this worker has lately put back.
+        oldest_in_children: Returns the name and the age in seconds of the oldest operation in the
+            forked processes, if their pool knows it.
         latency: The latency of the application's own requests for shared data.
         measured: The node's metrics.
         look_up: Returns an error for each of the agent's commands that could not run in an upgrade
@@ -107,6 +111,8 @@ class Application:
         self.turns = TurnCallbacks(installed)
         self.health_checks = HealthChecks()
         self.upgrade_checks = UpgradeChecks()
+        self.put_backs = PutBacks()
+        self.oldest_in_children: Callable[[], tuple[str, float] | None] = lambda: None
         self.collections: dict[str, Collection] = {}
         self.backlogs: set[str] = set()
         self.databases: list[Database] = []
@@ -257,7 +263,8 @@ class ApplicationRunner:
                 async with asyncio.timeout(patience_s):
                     await guards.wait_finished(behaviour)
                     break
-            operation = clean_text(guards.oldest(behaviour, self._application.name))
+            name, in_children = self._application.name, self._application.oldest_in_children()
+            operation = clean_text(guards.oldest(behaviour, name, in_children))
             if patience_s == _PATIENCE_S:
                 log.warning("%s, holds back the upgrade", operation)
             self._feed(StillRunning(attempt, operation))

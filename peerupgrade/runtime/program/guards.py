@@ -254,15 +254,26 @@ class Guards:
         finally:
             self._waiters -= 1
 
-    def oldest(self, keep: Behaviour | None, node: str) -> str:
-        """Describe the oldest operation with a behaviour other than `keep`; "" if there is none."""
-        operation = self._other_than(keep)
-        if operation is None:
-            return "" if self.have_finished(keep) else f"an operation in a child process of {node}"
-        age_s = self.now_s() - operation.began_s
-        minutes = round(age_s / 60)
-        age = f"{minutes} minutes" if minutes > 1 else f"{age_s:.0f} seconds"
-        return (
-            f"{operation.name or 'an operation'}, open for {age} on {node}, started at"
-            f" {operation.behaviour.version}"
-        )
+    def oldest(
+        self, keep: Behaviour | None, node: str, in_children: tuple[str, float] | None = None
+    ) -> str:
+        """Describe the oldest operation with a behaviour other than `keep`; "" if there is none.
+
+        `in_children` has the name and the age of the oldest operation in the forked processes.
+        """
+        if (operation := self._other_than(keep)) is not None:
+            age = _age(self.now_s() - operation.began_s)
+            return (
+                f"{operation.name or 'an operation'}, open for {age} on {node}, started at"
+                f" {operation.behaviour.version}"
+            )
+        if self.have_finished(keep):
+            return ""
+        if in_children is None:
+            return f"an operation in a child process of {node}"
+        return f"{in_children[0]}, open for {_age(in_children[1])} on {node}"
+
+
+def _age(age_s: float) -> str:
+    minutes = round(age_s / 60)
+    return f"{minutes} minutes" if minutes > 1 else f"{age_s:.0f} seconds"

@@ -1,0 +1,66 @@
+"""Decides which jobs a worker puts back, and words the warning about them.
+
+Theory of operation: a queue destroys a job whose name the worker does not know, or whose arguments
+it cannot take. That is right for a mistake of the sender, because no worker will ever run such a
+job. But if the worker's release does not support the job's version, another release can run it, and
+it must stay in the queue until that release comes. The worker decides this by itself, from the
+job's version and its own. So the job is safe whatever command has led to the rollback, and also
+while the store is down.
+
+A job that fits is run whatever its version, or every rollback would stop all work that is queued.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from peerupgrade.base.wording.sentences import counted
+from peerupgrade.core.data.open_jobs import is_newer_job
+from peerupgrade.core.data.progress import format_version
+from peerupgrade.core.model.member import Member, PutBackJobs
+from peerupgrade.core.model.names import names_in_prose
+from peerupgrade.core.model.versions import Version
+
+
+def must_put_back(
+    scheme: str, sent_under: str, lowest: Version, installed: Version, fits: Callable[[], bool]
+) -> bool:
+    """True if a worker must leave a job in the queue for another release.
+
+    Args:
+        scheme: The scheme by which the worker parses versions.
+        sent_under: The job's version; "" if it has none.
+        lowest: The oldest version that the worker's release supports.
+        installed: The worker's release.
+        fits: Tells whether the worker knows the job's name, and can take its arguments. It is not
+            called for a supported version, so ordinary jobs cost nothing.
+    """
+    is_unsupported = is_newer_job(scheme, sent_under, installed) or _is_older(
+        scheme, sent_under, lowest
+    )
+    return is_unsupported and not fits()
+
+
+def _is_older(scheme: str, sent_under: str, lowest: Version) -> bool:
+    parsed = format_version(scheme, sent_under) if sent_under else None
+    return parsed is not None and parsed < lowest
+
+
+def put_back_warnings(scheme: str, members: Iterable[Member]) -> Iterator[tuple[str, str]]:
+    """Yield the evidence and the remedy for each kind of job that these members put back."""
+    kinds: dict[tuple[str, str], list[tuple[Member, PutBackJobs]]] = {}
+    for member in members:
+        for jobs in member.process.put_back:
+            kinds.setdefault((jobs.name, jobs.version), []).append((member, jobs))
+    for (name, version), reports in sorted(kinds.items()):
+        # The workers get the same jobs in turn, so a sum would count each job several times.
+        member, most = max(reports, key=lambda report: report[1].count)
+        workers = names_in_prose([worker.id for worker, _ in reports])
+        evidence = (
+            f"{workers} cannot run {name!r} as it was sent under {version}, and"
+            f" {'puts' if len(reports) == 1 else 'put'} back at least {counted(most.count, 'job')}"
+        )
+        able = f"with the release {version}"
+        if _is_older(scheme, version, member.lowest):
+            able = f"with an earlier release, whose lowest_supported is {version} or lower"
+        yield evidence, f"to run them, start a worker {able}. To discard them, {most.discard}"

@@ -1,0 +1,48 @@
+"""Which jobs a worker puts back, and what operators are told about them."""
+
+import pytest
+
+from peerupgrade.core.data.put_back import must_put_back, put_back_warnings
+from peerupgrade.core.model.member import ProcessReport, PutBackJobs
+from peerupgrade.core.model.schemes import PEP440
+from peerupgrade.runtime.program.put_backs import PutBacks
+from tests.core.builders import member
+
+V = PEP440.parse
+
+
+@pytest.mark.parametrize("fits", [True, False])
+@pytest.mark.parametrize(
+    ("sent_under", "is_supported"),
+    [("1", False), ("2", True), ("3", True), ("4", False), ("reverted", False), ("", True)],
+)
+def test_only_a_job_of_another_release_that_does_not_fit_is_put_back(
+    sent_under, is_supported, fits
+):
+    is_put_back = must_put_back(PEP440.text, sent_under, V("2"), V("3"), lambda: fits)
+    assert is_put_back == (not is_supported and not fits)
+
+
+def worker(name, version, count):
+    report = ProcessReport(put_back=(PutBackJobs("export", version, "run: it", count),))
+    return member(name, "3", lowest="2", process=report)
+
+
+def test_jobs_that_pass_several_workers_are_counted_once():
+    assert [*put_back_warnings(PEP440.text, [worker("a", "4", 5), worker("b", "4", 3)])] == [
+        (
+            "a and b cannot run 'export' as it was sent under 4, and put back at least 5 jobs",
+            "to run them, start a worker with the release 4. To discard them, run: it",
+        )
+    ]
+
+
+def test_an_older_job_needs_a_release_that_supports_it():
+    ((_, remedy),) = put_back_warnings(PEP440.text, [worker("a", "1", 1)])
+    assert "whose lowest_supported is 1 or lower" in remedy
+
+
+def test_a_job_counts_once_and_only_while_it_comes_back():
+    seen, kind = PutBacks(), PutBackJobs("export", "4", "")
+    assert [seen.note(job, kind, at_s) for job, at_s in (("a", 0), ("b", 1), ("a", 3))][2] == 3
+    assert [[one.count for one in seen.report(at_s)] for at_s in (4, 22, 60)] == [[2], [1], []]

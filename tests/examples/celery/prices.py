@@ -1,0 +1,38 @@
+"""The application of `shop.py`, with tasks that differ between the releases 1, 2 and 3."""
+
+import os
+
+from shop import app, node, note
+
+release = int(node.settings.installed)
+app.conf.task_default_queue_type = os.environ.get("QUEUE_TYPE", "classic")
+
+
+def in_euros(key, euros):
+    note(key)
+
+
+def in_both(key, euros=None, cents=None):
+    note(key)
+
+
+def in_cents(key, cents):
+    note(key)
+
+
+app.task(name="charge")([in_euros, in_both, in_cents][release - 1])
+
+if release > 1:
+
+    @app.task(name="export", bind=True)
+    def export(self, key):
+        note(key, id=self.request.id, retries=self.request.retries, own=self.request.get("own"))
+
+
+if os.environ.get("BATCHES"):
+    from celery_batches import Batches
+
+    @app.task(name="count", base=Batches, flush_every=3, flush_interval=0.5)
+    def count(requests):
+        for request in requests:
+            note(request.args[0])

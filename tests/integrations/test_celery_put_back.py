@@ -1,0 +1,173 @@
+"""Real Celery workers with tasks that only another release can run."""
+
+import asyncio
+import json
+import re
+import signal
+
+import pytest
+from celery import chain, chord
+from kombu import Exchange, Queue
+
+from tests.integrations import test_celery
+from tests.integrations.test_celery import recorded, send, until_recorded
+from tests.support.rabbitmq import rabbitmq
+from tests.support.waiting import eventually, until
+
+pytestmark, shop, trial = test_celery.pytestmark, test_celery.shop, pytest.mark.trial
+
+
+async def worker(shop, installed, options="", **more):
+    words = f"-m celery -A prices worker -c 1 -l info -n w{len(shop.children)} {options}"
+    child = await shop.python(
+        *words.split(), "--without-mingle", "--without-gossip", installed=installed, **more
+    )
+    await until(lambda: " ready." in child.text() or not child.is_running)
+    return child
+
+
+async def until_why_says(shop, text):
+    said = []
+
+    async def does():
+        said.append(await shop.ask("why"))
+        return text in said[-1]
+
+    try:
+        await eventually(does)
+    finally:
+        print(said[-1:])
+    return said[-1]
+
+
+async def go_back(shop, sender):
+    await until(lambda: sender.node.status().record.data is not None)
+    await shop.ask("downgrade", "start", "1")
+    await until(lambda: sender.node.operating == "1")
+
+
+@pytest.mark.parametrize(
+    ("broker", "pool", "acks_late", "protocol"),
+    [
+        ("Redis", "prefork", "", 2),
+        pytest.param("Redis", "threads", "late", 1, marks=trial),
+        pytest.param("Redis", "solo", "", 2, marks=trial),
+        pytest.param("classic", "gevent", "", 2, marks=trial),
+        pytest.param("quorum", "prefork", "late", 2, marks=trial),
+    ],
+)
+async def test_an_old_worker_keeps_newer_tasks_and_does_the_others(
+    shop, broker, pool, acks_late, protocol
+):
+    variables = {"ACKS_LATE": acks_late}
+    if broker != "Redis":
+        shop.broker = await shop.stack.enter_async_context(rabbitmq(shop.home / "rabbitmq"))
+        variables["QUEUE_TYPE"] = broker
+    new = await shop.sender("2")
+    new.conf.task_default_queue_type = variables.get("QUEUE_TYPE", "classic")
+    new.conf.task_protocol = protocol
+    options = {"task_id": "kept", "retries": 2, "headers": {"own": "x"}, "compression": "zlib"}
+    await send(new, "export", "unknown", **options)
+    for number in range(60):  # more than the worker may hold
+        await send(new, "export", number)
+    await asyncio.to_thread(new.send_task, "charge", ["cents"], {"cents": 1}, ignore_result=True)
+
+    def step(name, key, **kwargs):
+        return new.signature(name, [key], kwargs, immutable=True)
+
+    # The old worker could run the first step, but Celery would refuse to send the second.
+    steps = chain(step("look", "head"), step("charge", "chained", cents=1), app=new)
+    await asyncio.to_thread(steps.apply_async, ignore_result=True)
+    await send(new, "look", "linking", link=step("export", "linked"))
+    later = ["unknown", "cents", "chained", "linked", *range(60)]
+    if protocol == 2:
+        whole = chord([step("look", "part")], step("charge", "body", cents=1), app=new)
+        await asyncio.to_thread(whole.apply_async)
+        later.append("body")
+    await send(new, "charge", "fits", 1)
+    await go_back(shop, new)
+
+    old = await worker(shop, "1", f"-P {pool}", variables=variables)
+    await shop.seen("fits")
+    why = await until_why_says(shop, "sent under 2, and puts back at least 62 jobs")
+    assert "start a worker with the release 2" in why
+    await send(shop.app(), "look", "behind them", queue=new.amqp.queues["celery"])
+    await shop.seen("behind them")
+    assert "ERROR" not in old.text()
+
+    await worker(shop, "2", variables=variables)  # the old one keeps running
+    await until(lambda: all(map(shop.lines, later)))
+    assert await shop.seen("unknown", "id", "retries") == ("kept", 2)
+    assert protocol == 1 or await shop.seen("unknown", "own") == ("x",)
+    assert {len(shop.lines(key)) for key in later} == {1}
+
+
+@trial
+@pytest.mark.parametrize("broker", ["Redis", "RabbitMQ"])
+async def test_a_task_returns_only_to_the_queue_that_it_came_from(shop, broker):
+    if broker != "Redis":
+        shop.broker = await shop.stack.enter_async_context(rabbitmq(shop.home / "rabbitmq"))
+    new, news = await shop.sender("2"), Exchange("news", "topic")
+    queues = [Queue(name, news, "a.#") for name in ("mine", "theirs")]
+    await send(new, "export", "once", exchange=news, routing_key="a.b", declare=queues)
+    await go_back(shop, new)
+    old = await worker(shop, "1", "-Q mine")
+    await until_why_says(shop, "at least 1 job")
+    old.signal(signal.SIGTERM)
+    await old.process.wait()
+    with new.connection_for_read() as connection:
+        waiting = [one(connection.default_channel).queue_declare(passive=True) for one in queues]
+    assert [one.message_count for one in waiting] == [1, 1]
+
+
+async def test_an_older_task_is_kept_until_the_advised_command_discards_it(shop):
+    old = await shop.sender("1")
+    await asyncio.to_thread(old.send_task, "charge", ["euros"], {"euros": 1}, ignore_result=True)
+    await asyncio.to_thread(old.node.stop_thread)
+    watcher = await shop.member("3")
+    watcher.collection("jobs").format("0")
+    await watcher.wait_migrated("3")
+    await worker(shop, "3", lowest_supported="2")
+    why = await until_why_says(shop, "whose lowest_supported is 1 or lower")
+    assert await recorded(watcher) == ["1"]
+    command = re.search(r"run: (celery -A prices control \S+ charge 1)", why)[1]
+    await shop.python("-m", *command.split(), installed="3")
+    await until_recorded(watcher, [])
+    assert shop.lines("euros") == []
+
+
+@trial
+async def test_a_batch_ends_its_records(shop):
+    pytest.importorskip("celery_batches")
+    app = await shop.sender("2")
+    for number in range(4):
+        await send(app, "count", number)
+    await worker(shop, "2", variables={"BATCHES": "1"})
+    await shop.seen(3)
+    await until_recorded(app.node, [])
+
+
+@trial
+async def test_why_names_a_long_task_of_a_child_process(shop):
+    old = await shop.sender("1")
+    await shop.worker()
+    await send(old, "hold", "long", task_id="hours")
+    await shop.seen("long began")
+    await asyncio.to_thread(old.node.stop_thread)
+    why = await until_why_says(shop, "task hold[hours], open for")
+    assert "unguarded" not in why
+
+
+@trial
+async def test_a_worker_leaves_before_it_restarts_at_sighup(shop):
+    script = shop.home / "celery_command.py"  # Celery restarts the script that it was started by
+    script.write_text("from celery.__main__ import main\nmain()\n")
+    words = "-A shop worker -c 1 -l info --without-mingle --without-gossip"
+    child = await shop.python(str(script), *words.split())
+    await until(lambda: " ready." in child.text())
+    await send(shop.app(), "look", "before")
+    await shop.seen("before")
+    child.signal(signal.SIGHUP)
+    await until(lambda: child.text().count(" ready.") == 2)
+    assert len(json.loads(await shop.ask("members", "--json"))["members"]) == 1
+    assert "Traceback" not in child.text()

@@ -1,0 +1,142 @@
+"""Workers of taskiq and arq with jobs that only a newer release can run."""
+
+import asyncio
+import contextlib
+import re
+import shlex
+from typing import Annotated
+
+import pytest
+import taskiq_redis
+from arq import Worker, create_pool
+from arq.connections import RedisSettings
+from arq.worker import get_kwargs
+from redis.asyncio import Redis
+from taskiq import Context, TaskiqDepends
+from taskiq.api import run_receiver_task
+from taskiq.kicker import AsyncKicker
+
+from peerupgrade.integrations import arq as arq_integration
+from peerupgrade.integrations import misfits
+from peerupgrade.integrations.job_records import VERSION
+from peerupgrade.integrations.taskiq import NodeMiddleware
+from peerupgrade.runtime.node import internals_of
+from tests.integrations import test_brokers
+from tests.integrations.test_brokers import make_node
+from tests.support.packages import offered
+from tests.support.waiting import eventually, until
+
+pytestmark, store = pytest.mark.asyncio, test_brokers.store
+
+
+@pytest.fixture(autouse=True)
+def short_delay(monkeypatch):
+    for module in (misfits, arq_integration):
+        monkeypatch.setattr(module, "DELAY_S", 0.2)
+
+
+def reported(node):
+    return {one.name: one for one in internals_of(node).membership.process.put_back}
+
+
+async def follow_advice(store, jobs):
+    order = re.fullmatch(r"run: redis-cli -h 127.0.0.1 -p \d+ (.*)", jobs.discard)[1]
+    async with Redis.from_url(store) as redis:
+        await redis.execute_command(*shlex.split(order))
+
+
+@contextlib.asynccontextmanager
+async def running(work):
+    task = asyncio.create_task(work)
+    try:
+        yield
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
+
+
+@pytest.mark.parametrize("kind", ["ListQueueBroker", "RedisStreamBroker"])
+async def test_taskiq(store, tmp_path, kind, caplog):
+    def make_broker():
+        return offered(taskiq_redis, kind)(store, **({"consumer_id": "0"} if "St" in kind else {}))
+
+    (node, backlog), old, new, done = make_node(store, tmp_path), make_broker(), make_broker(), []
+    old.add_middlewares(NodeMiddleware(node, backlog))
+
+    @old.task("charge")
+    async def in_euros(key, context: Annotated[Context, TaskiqDepends()]):
+        done.append(f"old {key}")
+
+    async def anything(key, cents=None):
+        done.append(f"new {key}")
+
+    charge, export, spam = (
+        new.register_task(anything, name, **{VERSION: "2.0"})
+        for name in ("charge", "export", "spam")
+    )
+    await new.startup()
+    await export.kiq("unknown")
+    await spam.kiq("unwanted")
+    await charge.kiq("cents", cents=1)
+    await charge.kiq("fits")
+    async with running(run_receiver_task(old, run_startup=True)):
+        await until(lambda: done and len(reported(node)) == 3)
+        await follow_advice(store, reported(node)["spam"])
+        await until(lambda: "is discarded" in caplog.text)
+    await old.shutdown()
+    await export.kiq("last")
+    async with running(run_receiver_task(new)):
+        await until(lambda: len(done) >= 4)
+        await asyncio.sleep(0.2)  # for their acknowledgements
+    await new.shutdown()
+    assert sorted(done) == ["new cents", "new last", "new unknown", "old fits"]
+
+
+async def test_an_unknown_taskiq_job_of_a_supported_version_leaves_no_record(store, tmp_path):
+    (node, backlog), broker = make_node(store, tmp_path), taskiq_redis.ListQueueBroker(store)
+    broker.add_middlewares(NodeMiddleware(node, backlog))
+
+    async def has_no_record():
+        return not await test_brokers.jobs(backlog)
+
+    async with node:
+        await AsyncKicker("misspelt", broker, {}).kiq()
+        assert not await has_no_record()
+        async with contextlib.aclosing(broker.listen()) as received:
+            await anext(received)
+        await eventually(has_no_record)
+        await broker.shutdown()
+
+
+async def test_arq(store, tmp_path, caplog):
+    (node, backlog), done = make_node(store, tmp_path), []
+    jobs = arq_integration.NodeJobs(node, backlog)
+    redis = await create_pool(RedisSettings.from_dsn(store))
+
+    async def charge(context, key):
+        done.append(f"old {key}")
+
+    async def anything(context, key, **_):
+        done.append(f"new {key} {context['job_try']}")
+
+    @jobs.worker
+    class Old:
+        functions = (arq_integration.func(charge, name="charge"),)
+        redis_pool, handle_signals, poll_delay, max_tries = redis, False, 0.05, 1
+
+    newer = {"peerupgrade_headers": {VERSION: "2.0"}}
+    await redis.enqueue_job("export", "unknown", **newer)
+    await redis.enqueue_job("spam", "unwanted", **newer)
+    await redis.enqueue_job("charge", "cents", cents=1, **newer)
+    await redis.enqueue_job("charge", "fits", **newer)
+    old = Worker(**get_kwargs(Old))
+    async with running(old.main()):
+        await until(lambda: done and len(reported(node)) == 3 and old.jobs_retried > 6)
+        await follow_advice(store, reported(node)["spam"])
+        await until(lambda: "was discarded" in caplog.text)
+    await asyncio.gather(*old.tasks.values())
+    await node.stop()
+    functions = [arq_integration.func(anything, name=name) for name in ("charge", "export", "spam")]
+    await Worker(functions, redis_pool=redis, handle_signals=False, burst=True).main()
+    await redis.connection_pool.disconnect()
+    assert sorted(done) == ["new cents 1", "new unknown 1", "old fits"]
