@@ -47,11 +47,11 @@ class PutBack:
         self._misfits, self._backlog, self._redis = Misfits(node), backlog, redis
         self._broker, self._kick = broker, broker.kick
         self._sending = set[asyncio.Task[None]]()
-        self._stops = asyncio.Event()
+        self._stops, self._one_at_a_time = asyncio.Event(), asyncio.Lock()
 
     async def filter(self, received: AsyncGenerator[Received]) -> AsyncGenerator[Received]:
         """Yield the messages that this worker may take."""
-        self._stops = asyncio.Event()
+        self._stops, self._one_at_a_time = asyncio.Event(), asyncio.Lock()  # for this event loop
         async with aclosing(received):
             async for message in received:
                 if (misfit := await self._misfit(message)) is None:
@@ -67,7 +67,8 @@ class PutBack:
                 sending = asyncio.create_task(self._send(message, job, version, delay_s * is_held))
                 self._sending.add(sending)
                 sending.add_done_callback(self._sending.discard)
-                if not (is_held and delay_s):
+                # A pause would strand the rest of a stream's batch if the worker stopped in it.
+                if not is_held:
                     await asyncio.wait([sending])
                     await asyncio.sleep(delay_s)
 
@@ -111,7 +112,8 @@ class PutBack:
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._stops.wait(), delay_s)
             try:
-                await self._send_or_discard(message, job, version)
+                async with self._one_at_a_time:
+                    await self._send_or_discard(message, job, version)
             except Exception as error:  # noqa: BLE001 - each broker has its own errors
                 _log.warning("The job %s cannot be put back yet: %r", job.task_id, error)
                 if not self._stops.is_set():

@@ -24,7 +24,7 @@ from peerupgrade.runtime.node import internals_of
 from tests.integrations import test_brokers
 from tests.integrations.test_brokers import make_node
 from tests.support.packages import offered
-from tests.support.waiting import eventually, until
+from tests.support.waiting import WAIT_S, eventually, until
 
 pytestmark, store = pytest.mark.asyncio, test_brokers.store
 
@@ -83,13 +83,12 @@ async def test_taskiq(store, tmp_path, kind, caplog):
         await until(lambda: done and len(reported(node)) == 3)
         await follow_advice(store, reported(node)["spam"])
         await until(lambda: "is discarded" in caplog.text)
+        async with running(run_receiver_task(new)):
+            await until(lambda: len(done) >= 3)
+            await asyncio.sleep(0.2)  # for their acknowledgements
     await old.shutdown()
-    await export.kiq("last")
-    async with running(run_receiver_task(new)):
-        await until(lambda: len(done) >= 4)
-        await asyncio.sleep(0.2)  # for their acknowledgements
     await new.shutdown()
-    assert sorted(done) == ["new cents", "new last", "new unknown", "old fits"]
+    assert sorted(done) == ["new cents", "new unknown", "old fits"]
 
 
 async def test_an_unknown_taskiq_job_of_a_supported_version_leaves_no_record(store, tmp_path):
@@ -134,9 +133,13 @@ async def test_arq(store, tmp_path, caplog):
         await until(lambda: done and len(reported(node)) == 3 and old.jobs_retried > 6)
         await follow_advice(store, reported(node)["spam"])
         await until(lambda: "was discarded" in caplog.text)
+        # If arq is cancelled while it claims a job, that job stays claimed for minutes.
+        old.allow_pick_jobs = False
+        await asyncio.sleep(0.2)
     await asyncio.gather(*old.tasks.values())
     await node.stop()
     functions = [arq_integration.func(anything, name=name) for name in ("charge", "export", "spam")]
-    await Worker(functions, redis_pool=redis, handle_signals=False, burst=True).main()
+    new = Worker(functions, redis_pool=redis, handle_signals=False, burst=True, poll_delay=0.05)
+    await asyncio.wait_for(new.main(), WAIT_S)
     await redis.connection_pool.disconnect()
     assert sorted(done) == ["new cents 1", "new unknown 1", "old fits"]

@@ -44,7 +44,8 @@ class Queues:
         if name := info.get(_QUEUE) or (not exchange and key):
             return str(name)
         # kombu imitates exchanges for Redis and others, and keeps their bindings in a table.
-        queues, table = self._consumed.queues, ()
+        queues = self._consumed.queues
+        table: Any = ()
         kinds = {one.exchange.name: one.exchange.type for one in queues if one.exchange}
         if kinds.get(exchange) == "fanout":
             return None
