@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from datetime import UTC, datetime, timedelta
+from unittest.mock import AsyncMock
 
 import pytest
 import pytest_asyncio
@@ -374,9 +375,11 @@ async def test_an_arq_worker_that_stops_gives_its_job_back(store, tmp_path, monk
     class WorkerSettings:
         functions = (work,)
 
-    waiting = asyncio.create_task(WorkerSettings.on_job_start(context := {}))
+    context = {"redis": AsyncMock(), "job_id": "one"}
+    waiting = asyncio.create_task(WorkerSettings.on_job_start(context))
     await asyncio.sleep(0)
     waiting.cancel()  # as arq does when it stops
     await waiting
     with pytest.raises(asyncio.CancelledError):  # with any other error, arq gives the job up
         await asyncio.wait_for(WorkerSettings.functions[0].coroutine(context), WAIT_S)
+    context["redis"].decr.assert_awaited_once_with("arq:retry:one")  # it may have only one try
