@@ -35,6 +35,7 @@ from peerupgrade.integrations.job_records import VERSION
 from peerupgrade.integrations.misfits import DELAY_S, Misfits, can_take
 from peerupgrade.integrations.redis_queues import discard_advice, is_discarded
 from peerupgrade.integrations.tested_versions import parameters, require
+from peerupgrade.integrations.workers import announce_sender, announce_worker
 from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.node import Node, internals_of
 
@@ -73,6 +74,7 @@ class NodeJobs:
         self._node = node
         self._backlog = backlog
         self._misfits = Misfits(node)
+        announce_sender(node, backlog)
         self._forgetting: asyncio.Task[None] | None = None
 
     async def enqueue(
@@ -171,6 +173,7 @@ class NodeJobs:
         raise Retry(defer=DELAY_S)  # the job waits in Redis, so it holds back no other
 
     async def _start(self, context: _Context) -> None:
+        announce_worker(self._node, self._backlog)
         internals_of(self._node).expect_reported_startup()
         await start_reachable(self._node)
         if self._backlog is not None:
@@ -207,6 +210,7 @@ class NodeJobs:
     def _guard(self, function: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         @functools.wraps(function)
         async def run(context: _Context, *args: Any, **options: Any) -> Any:
+            announce_worker(self._node, self._backlog)  # `create_worker` does not call `_start`
             headers = context[_HEADERS] = options.pop(_HEADERS, {})
             # A job that failed here would be lost, although another worker can run it.
             if _WORKER_STOPS in context:  # mutant: arq stop

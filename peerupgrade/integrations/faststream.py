@@ -20,6 +20,7 @@ from faststream.message import AckStatus
 from peerupgrade.integrations.backlog import Backlog, QueuedJobs, guard_job, headers_of_new_job
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.tested_versions import parameters, require
+from peerupgrade.integrations.workers import announce_sender, announce_worker
 from peerupgrade.runtime.node import Node
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ def node_middleware(node: Node, backlog: Backlog | None = None) -> Callable[...,
     if backlog is not None:
         names = (_SUBSCRIBER, "ack_policy")
         require("faststream", {name: partial(_subscribers_use, name) for name in names})
+    announce_sender(node, backlog)
     return partial(_Middleware, node=node, backlog=backlog)
 
 
@@ -108,6 +110,8 @@ class _Middleware(BaseMiddleware):
     async def consume_scope(
         self, call_next: Callable[[StreamMessage[Any]], Awaitable[Any]], msg: StreamMessage[Any]
     ) -> Any:
+        # A middleware learns only from the first message that its broker has subscribers.
+        announce_worker(self._node, self._backlog)
         headers = msg.batch_headers or msg.headers
         is_done = partial(self._is_done, msg)
         async with guard_job(self._node, self._backlog, headers, is_done=is_done):

@@ -38,6 +38,7 @@ from peerupgrade.integrations.job_records import KEY, VERSION
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.taskiq_put_back import PutBack
 from peerupgrade.integrations.tested_versions import parameters, require
+from peerupgrade.integrations.workers import announce_sender, announce_worker
 from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.node import Node
 from peerupgrade.tricks.taskiq_hooks import (
@@ -74,6 +75,7 @@ class NodeMiddleware(TaskiqMiddleware):
         super().__init__()
         self._node = node
         self._backlog = backlog
+        announce_sender(node, backlog)
         # The guards of the running jobs, by their asyncio task. If taskiq drops a task, its guards
         # end with it.
         self._guards: WeakKeyDictionary[Any, list[_Guard]] = WeakKeyDictionary()
@@ -113,6 +115,8 @@ class NodeMiddleware(TaskiqMiddleware):
 
     async def startup(self) -> None:
         """Start the node of a worker or scheduler."""
+        if self.broker.is_worker_process:
+            announce_worker(self._node, self._backlog)
         if self._runs_node:
             await start_reachable(self._node)
         if self._backlog and self.sources and not self._forgetting:
@@ -201,6 +205,7 @@ class NodeMiddleware(TaskiqMiddleware):
 
     async def pre_execute(self, message: TaskiqMessage) -> TaskiqMessage:
         """Mark the start of a job, so that it behaves as one version until it ends."""
+        announce_worker(self._node, self._backlog)  # a program may run a receiver by itself
         stack, headers = AsyncExitStack(), dict(message.labels)
         await stack.enter_async_context(
             guard_job(self._node, self._backlog, headers, name=f"job {message.task_name}")

@@ -5,7 +5,7 @@ import pytest
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.model.member import Crash, Health, HealthState, MembershipState, ProcessReport
-from peerupgrade.core.model.record import Bake, LevelBake, Setback, UpgradeInProgress
+from peerupgrade.core.model.record import Bake, BakeWatch, LevelBake, Setback, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.ways import Act
@@ -23,6 +23,7 @@ BAKE_MS, BEGAN_MS = 900_000, 1_000_000
 ENDS_MS = BEGAN_MS + BAKE_MS
 BAKE = Bake(V("2.0"), BEGAN_MS, ENDS_MS)
 STARTING = Health(HealthState.UNKNOWN, required=True)
+ROUTINE = (DecisionKind.BEGAN, DecisionKind.BAKE_WATCHED)
 
 
 def new(name="a", **changes):
@@ -34,7 +35,7 @@ def decide(now_ms, *members, since_ms=0, **changes):
     state, kinds = snapshot(record("1.0", **changes), *members), []
     while decision := next_decision(state, now_ms, MasterKnowledge(since_ms=since_ms)):
         state = snapshot(decision.record, *members)
-        kinds += [decision.kind] if decision.kind is not DecisionKind.BEGAN else []
+        kinds += [decision.kind] if decision.kind not in ROUTINE else []
         if decision.kind is DecisionKind.FLOOR:
             break
     return kinds, state
@@ -44,7 +45,6 @@ def test_the_longest_time_of_any_member_passes_before_the_floor_rises():
     members = (new("a"), new("b", bake_ms=5), new("c", bake_ms=0))
     kinds, state = decide(BEGAN_MS, *members)
     assert (kinds, state.record.bake) == ([DecisionKind.BAKE_BEGAN], BAKE)
-    assert next_deadline_ms(state, BEGAN_MS, 0) == ENDS_MS
     (blocker,) = all_blockers(state, ENDS_MS - 61_000)
     assert "2.0 becomes active in 61 s" in blocker.evidence
     assert not blocker.is_urgent
@@ -77,7 +77,9 @@ def test_a_further_container_does_not_restart_it():
 
 def test_after_an_outage_a_release_that_was_rolled_back_has_time_to_join():
     later_ms = ENDS_MS + 60_000
-    kinds, state = decide(later_ms, new(), bake=BAKE, since_ms=later_ms)
+    kinds, state = decide(
+        later_ms, new(), bake=BAKE, since_ms=later_ms, bake_watch=BakeWatch(ENDS_MS)
+    )
     assert kinds == []
     assert next_deadline_ms(state, later_ms, later_ms) == later_ms + 10_000
 

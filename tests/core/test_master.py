@@ -36,7 +36,7 @@ from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState, Slot
-from peerupgrade.core.model.record import Bake, Probation, UpgradeInProgress
+from peerupgrade.core.model.record import Bake, BakeWatch, Probation, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.node import MastershipConfig, NodeCore
@@ -354,7 +354,10 @@ def test_it_polls_while_older_records_are_left():
 @pytest.mark.parametrize(
     ("wait", "kind"),
     [
-        ({"bake": Bake(V("2.0"), 1_000_000, 1_060_000)}, "baked"),
+        (
+            {"bake": Bake(V("2.0"), 1_000_000, 1_060_000)},
+            "baked",
+        ),
         ({"hold": Hold("ann", "lunch", 1, until_ms=1_060_000)}, "hold ended"),
     ],
 )
@@ -362,10 +365,11 @@ def test_a_wait_ends_by_the_stores_clock_if_the_masters_clock_is_fast(wait, kind
     waiting = record("1.0", upgrade=UpgradeInProgress("1.0", 0), **wait)
     view = snapshot(waiting, member("a", "2.0", bake_ms=60_000 if "bake" in wait else 0))
     master, _ = began(view)
-    effects = read(master, master.decide(61.0), replace(view, now_ms=1_050_000), 61.0)
+    view = replace(view, record=replace(waiting, bake_watch=BakeWatch(1_054_000)))
+    effects = read(master, master.decide(61.0), replace(view, now_ms=1_054_000), 61.0)
     assert not requested(effects)
     (wake_s,) = wakes_s(effects)
-    assert wake_s == pytest.approx(71.0, abs=0.01)
+    assert wake_s == pytest.approx(67.0, abs=0.01)
     effects = read(master, master.decide(wake_s), replace(view, now_ms=1_060_000), wake_s)
     assert [commit.kind for commit in requested(effects)] == [kind]
 

@@ -34,6 +34,7 @@ from peerupgrade.core.model.snapshot import (
 )
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import Act
+from peerupgrade.core.raising.bake_clock import expected_bake
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.raising.undisturbed import blamed_members, failing_requests
 from peerupgrade.core.reasons import cluster_reasons as cluster
@@ -115,7 +116,7 @@ def rollout_blockers(
         bake = None if left else running_bake(snapshot)
         if bake is not None and (failing := failing_requests(snapshot, rollout.skipped_set)):
             yield requests_fail(record, rollout.version, failing)
-        elif bake is not None and bake is not record.bake and now_ms < bake.ends_at_ms:
+        elif bake is not None and bake != expected_bake(snapshot) and now_ms < bake.ends_at_ms:
             yield reasons.baking(rollout, bake.ends_at_ms, now_ms)  # else `bake_time` explains it
         until_ms = probation_ends_at_ms(record)
         if record.probation is not None and until_ms:

@@ -9,13 +9,14 @@ from msgspec.structs import replace
 from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.holders import holds_of, is_of_downgrade
+from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.notes import read_downgraded
 from peerupgrade.core.model.service import fails_with
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import SEE_OTHERS, If, Way, install
-from peerupgrade.core.raising.blockers import highest_installed, lowest_installed
+from peerupgrade.core.raising.blockers import has_raise_ahead, highest_installed, lowest_installed
 from peerupgrade.core.reasons.cluster_reasons import bake_time, is_blocker_of, release_remedy
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.data_reasons import format_missing
@@ -29,14 +30,16 @@ def without_unwanted_raise(blockers: list[Blocker], snapshot: Snapshot) -> list[
     record = snapshot.record
     held = next(filter(is_of_downgrade, holds_of(record)), None)
     left = held and read_downgraded(held.reason)
-    would_return = left is not None and left == str(lowest_installed(snapshot))
+    # A later change may have been baking at the downgrade. Its release is no correction either.
+    is_uncorrected = held is not None and has_raise_ahead(snapshot) and _predates(snapshot, held)
+    would_return = left is not None and (left == str(lowest_installed(snapshot)) or is_uncorrected)
     newest = highest_installed(snapshot)
     abandoned = format_version(record.scheme, left) if left else None
     # A release above the abandoned one is a correction, so its deploy should go on.
     is_halfway = abandoned is not None and newest == abandoned and not would_return
     is_halfway = is_halfway and record.rollout is None  # which has a direction of its own
     remedy_for = cache(partial(_deploy_of_older, snapshot))
-    is_barred = would_return or any(one.code is format_missing.code for one in blockers)
+    is_barred = held is None and any(one.code is format_missing.code for one in blockers)
 
     def corrected(blocker: Blocker) -> Blocker:
         if held and would_return and is_blocker_of(held, blocker):
@@ -58,6 +61,11 @@ def without_unwanted_raise(blockers: list[Blocker], snapshot: Snapshot) -> list[
         return blocker
 
     return list(map(corrected, blockers))
+
+
+def _predates(snapshot: Snapshot, hold: Hold) -> bool:
+    """True if some member has been running since before the hold was set."""
+    return any(0 < member.joined_at_ms < hold.at_ms for member in snapshot.members.values())
 
 
 def _deploy_of_older(snapshot: FormedSnapshot, older: Version, abandoned: Version) -> Way | None:

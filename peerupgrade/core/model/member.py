@@ -22,6 +22,7 @@ EXPECTED_BACK_MS = 300_000
 STOPPED_MAX = 50  # the store remembers only the latest stops, because most scripts read them all
 
 SERVED_MAX = 16  # the releases that an unverified store remembers; the first ones stay
+ANY_QUEUE = ""  # stands for all queues of a worker, and for the unknown queue of a job
 
 
 class MembershipState(StrEnum):
@@ -133,6 +134,21 @@ class PutBackJobs(Struct, frozen=True, order=True):
     count: int = 0
 
 
+class Intake(Struct, frozen=True):
+    """The queues of one backlog from which a process takes jobs; none if it only sends them."""
+
+    backlog: str
+    queues: tuple[str, ...]
+
+
+class DueJobs(Struct, frozen=True):
+    """How many jobs are due in one queue of a backlog."""
+
+    backlog: str
+    queue: str
+    jobs: int
+
+
 class ProcessReport(Struct, frozen=True, omit_defaults=True):
     """What an embedded node has seen of its own process, for the master and for its peers.
 
@@ -154,6 +170,8 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         job_sources, hook_sources: Where its jobs and hooks are defined. A hook's source is named
             like the key of its progress.
         put_back: The queued jobs that its release cannot run. Only screens read them.
+        intakes: Which jobs it takes, for each backlog whose integration can tell.
+        unattended: The due jobs that no member takes. Only a master reports them (R99).
     """
 
     failed: int = 0
@@ -170,6 +188,8 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     job_sources: Annotated[tuple[Source, ...], ANY] = ()
     hook_sources: Annotated[tuple[Source, ...], ANY] = ()
     put_back: Annotated[tuple[PutBackJobs, ...], ANY] = ()
+    intakes: Annotated[tuple[Intake, ...], ANY] = ()
+    unattended: Annotated[tuple[DueJobs, ...], ANY] = ()
 
 
 NOTHING_SEEN = ProcessReport()

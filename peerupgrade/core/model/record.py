@@ -147,6 +147,18 @@ class Bake(Struct, frozen=True):
         return ((self.version, self.began_at_ms), *self.later)
 
 
+class BakeWatch(Struct, frozen=True):
+    """The master's latest note that a bake time runs; see `core/raising/bake_clock.py`.
+
+    Attributes:
+        at_ms: Until when the time is known to count.
+        is_stopped: Whether the time since then does not count.
+    """
+
+    at_ms: int
+    is_stopped: bool = False
+
+
 class LevelBake(Struct, frozen=True):
     """The bake time of a protocol level, in which an update of peerupgrade can be rolled back."""
 
@@ -264,6 +276,8 @@ class ClusterRecord(Struct, frozen=True):
     before_notes: Annotated[tuple[BeforeNote, ...], ANY] = ()
     # A master that ignores these notes only runs migrations without waiting for them (R98).
     vanished: Annotated[tuple[VanishedMember, ...], ANY] = ()
+    # A master that ignores this note only counts all time for a bake time (R99).
+    bake_watch: Annotated[BakeWatch | None, ANY] = None
 
     @property
     def open_notes(self) -> list[MigrationNote]:

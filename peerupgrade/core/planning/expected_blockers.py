@@ -22,7 +22,13 @@ from peerupgrade.core.planning.dry_run import dry_run
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.reasons import data_reasons, rollout_reasons
-from peerupgrade.core.reasons.cluster_reasons import bake_time, frozen, hold, is_blocker_of
+from peerupgrade.core.reasons.cluster_reasons import (
+    bake_time,
+    frozen,
+    hold,
+    is_blocker_of,
+    no_worker,
+)
 from peerupgrade.core.reasons.codes import Blocker, Code, Trait
 from peerupgrade.core.reasons.member_reasons import (
     lowest_supported,
@@ -207,6 +213,7 @@ def _is_superseded(snapshot: Snapshot, version: Version, blocker: Blocker) -> bo
     return {
         older_version.code: bool(blocker.subject),
         bake_time.code: True,
+        no_worker.code: True,
         hold.code: any(is_blocker_of(held, blocker) for held in of_abort),
         data_reasons.before_step.code: version != record.floor,
         data_reasons.migration.code: version != record.acting,

@@ -60,6 +60,7 @@ from peerupgrade.core.raising.back_conversion import (
     resumed_back_conversion,
 )
 from peerupgrade.core.raising.bake import bake_after_raise, due_bake, due_level_bake, proven_version
+from peerupgrade.core.raising.bake_clock import due_watch, is_stopped
 from peerupgrade.core.raising.blockers import (
     are_hooks_blocked,
     awaiting_hooks,
@@ -110,7 +111,7 @@ class DecisionKind(Described):
         "bake began",
         "All members have the next version, protocol level or contraction, and its bake time runs.",
     )
-    BAKE_WATCHED = "bake watched", "The master has checked the bake time of contractions."
+    BAKE_WATCHED = "bake watched", "The master has noted whether a bake time is running."
     BAKED = "baked", "The bake time is over; the version or the level will rise."
     BAKE_VOID = "bake void", "An older release has joined, or a program does not work."
     AWAITING = "awaiting", "The raise waits for stopped nodes that are expected back."
@@ -317,6 +318,11 @@ def _track_bake(
 ) -> Decision | None:
     """Return the decision that begins, ends or cancels a bake time, if one is due."""
     bake, why = due_bake(snapshot, now_ms, knowledge.since_ms)
+    # Time that does not count is taken out before the bake time may end. But a setback comes first,
+    # because a beginning that was moved past a crash would hide it.
+    watched = due_watch(snapshot, now_ms, knowledge.since_ms) if bake and not why else None
+    if watched and (bake == record.bake or watched.bake != record.bake or is_stopped(watched)):
+        return Decision(DecisionKind.BAKE_WATCHED, watched, is_routine=True)
     if bake == record.bake:
         return _track_level_bake(snapshot, record, now_ms) or _track_schema_bakes(snapshot, now_ms)
     kind, upgrade = DecisionKind.BAKE_VOID, record.upgrade

@@ -7,6 +7,7 @@ change of master, and the replacement of all members. The bake time
 
     begins       for each version, when every member has it and all programs are healthy
     is void      when an older release joins, or the store may have lost a member
+    stands still while no member runs, or jobs have no worker; `bake_clock` has that rule
     starts over  when the release is disturbed; `undisturbed` has that rule
     is over      after its time, or by an operator's command
 
@@ -27,6 +28,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
+from peerupgrade.core.data.workers import unattended_queues, unattended_text
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import (
@@ -36,6 +38,12 @@ from peerupgrade.core.model.notes import older_joined_text
 from peerupgrade.core.model.record import Bake, ClusterRecord, FormedRecord, LevelBake
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.bake_clock import (
+    expected_bake,
+    is_held_by_downgrade,
+    is_stopped,
+    watch_deadlines_ms,
+)
 from peerupgrade.core.raising.undisturbed import (
     bake_ms,
     due_beginning,
@@ -43,7 +51,12 @@ from peerupgrade.core.raising.undisturbed import (
     unhealthy_programs,
     unready_members,
 )
-from peerupgrade.core.reasons.cluster_reasons import bake_time, requests_fail
+from peerupgrade.core.reasons.cluster_reasons import (
+    bake_after_hold,
+    bake_time,
+    no_worker,
+    requests_fail,
+)
 from peerupgrade.core.reasons.codes import Blocker
 
 # If the platform has rolled back during an outage of the store, the older release needs a moment to
@@ -95,7 +108,7 @@ def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> tuple[Bake
         # The newer version gets a start time of its own, because it has not run for as long.
         bake = replace(bake, later=(*bake.later, (target, now_ms)))  # mutant: R50 each
     running = _running_bake(bake, duration_ms)
-    if running is not None and now_ms >= _passes_at_ms(snapshot, running, since_ms):
+    if running and not is_stopped(record) and now_ms >= _passes_at_ms(snapshot, running, since_ms):
         return replace(running, is_over=True), ""
     return (bake if bake.is_over else running), ""
 
@@ -184,7 +197,8 @@ def baked_level(snapshot: FormedSnapshot) -> int | None:
 
 
 def bake_deadlines_ms(snapshot: Snapshot, record: ClusterRecord, since_ms: int) -> Iterator[int]:
-    """Yield the times at which the master may declare a bake time over."""
+    """Yield the times at which the master may declare a bake time over, or notes that it runs."""
+    yield from watch_deadlines_ms(snapshot, since_ms)
     running = _running_bake(record.bake, bake_ms(snapshot)) if record.bake is not None else None
     if running is not None:
         yield _passes_at_ms(snapshot, running, since_ms)
@@ -210,8 +224,12 @@ def bake_blockers(snapshot: Snapshot, now_ms: int) -> Iterator[Blocker]:
     record, target = snapshot.record, baked_version(snapshot)
     if record is None or target is None or record.is_raising:
         return
-    bake = record.bake
-    if bake is None and (failing := failing_requests(snapshot)):
+    bake = expected_bake(snapshot)
+    if bake is not None and not bake.is_over and is_held_by_downgrade(record):
+        yield bake_after_hold(bake)
+    elif bake is not None and not bake.is_over and (queues := unattended_queues(snapshot)):
+        yield no_worker(record, bake.version, unattended_text(queues))
+    elif bake is None and (failing := failing_requests(snapshot)):
         yield requests_fail(record, target, failing)
     elif bake is None or not bake.is_over:
         yield bake_time(record, target if bake is None else bake.version, bake, now_ms)

@@ -19,6 +19,7 @@ from functools import partial
 
 from msgspec import Struct
 
+from peerupgrade.core.data.workers import unattended_queues, unattended_text
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.hooks import HookPhase
@@ -154,6 +155,8 @@ def _remaining_bake_time(snapshot: FormedSnapshot, schema: str, since_ms: int) -
     found = undisturbed(snapshot, snapshot.record.acting, began_ms)
     if found.since_ms is None:
         return Wait(found.setback, needs_operator=True)
+    if queues := unattended_queues(snapshot):
+        return Wait(unattended_text(queues), needs_operator=True)
     if bake is None:
         return Wait(
             "its bake time begins when all members serve, under a master with this release of"

@@ -23,6 +23,8 @@ older release could also have returned right after those hooks (R61). Newer docu
 still forbid it. The same rules apply if the version rose for a startup that has not succeeded,
 whatever else runs (R68).
 
+Nor is a later release in the way while it waits for its bake time, because no raise has begun.
+
 An operator can have newer documents converted back instead; see `back_conversion`. A wait for older
 jobs is no obstacle, even if it has not ended; see `core/data/backlog_waits.py`.
 
@@ -78,6 +80,7 @@ from peerupgrade.core.raising.back_conversion import (
 from peerupgrade.core.raising.blockers import highest_installed, settle_blockers, verify_blockers
 from peerupgrade.core.raising.obstacles import Obstacle, fix_instead
 from peerupgrade.core.raising.startups import is_paused_for_startup
+from peerupgrade.core.raising.undisturbed import bake_ms
 from peerupgrade.core.reasons.rollout_reasons import must_wait, wait_for_conversion
 from peerupgrade.core.refusals import unverified_error
 
@@ -144,9 +147,20 @@ def _is_only_waiting_left(snapshot: FormedSnapshot, *, converts_back: bool) -> b
     has_newer = (highest_installed(snapshot) or record.acting) > record.acting
     # The migration of a stopped program has left a trace if it has begun, unless writes were lost.
     may_have_begun = record.may_have_lost_hooks and owed_notes(snapshot)
-    if has_newer or record.is_raising or may_have_begun:
+    if (has_newer and not _awaits_bake_time(snapshot)) or record.is_raising or may_have_begun:
         return False
     return waits_only_for_jobs(snapshot) if due_hooks(snapshot) else converts_back
+
+
+def _awaits_bake_time(snapshot: Snapshot) -> bool:
+    """True if a newer release is being deployed or baked, and so has not changed anything yet.
+
+    An active change may do harm in every request, so its kill switch cannot wait for that release.
+    """
+    record, newest = snapshot.record, highest_installed(snapshot)
+    if not has_formed(record) or newest is None or record.is_raising:
+        return False
+    return newest > record.acting and bake_ms(snapshot) > 0
 
 
 def _has_no_operating_member(snapshot: FormedSnapshot) -> bool:
@@ -170,7 +184,9 @@ def _activity_obstacles(
 ) -> Iterator[Obstacle]:
     if record.rollout is not None and not _is_requested_by_rollout(record):
         yield Obstacle(Rule.ROLLOUT_UNDER_WAY, *must_wait(snapshot, record.rollout))
-    is_upgrading = record.upgrade is not None and not _follows_aborted_downgrade(record)
+    is_upgrading = record.upgrade is not None and not (
+        _follows_aborted_downgrade(record) or _awaits_bake_time(snapshot)
+    )
     is_unfinished = is_upgrading or record.is_raising or record.data != record.acting
     if is_unfinished and not may_abort_upgrade:
         above = [

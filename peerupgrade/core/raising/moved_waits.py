@@ -87,6 +87,7 @@ def _beginnings_ms(record: ClusterRecord) -> Iterator[int]:
     yield from (record.floor_at_ms, record.raised_at_ms, record.stepped_at_ms)
     yield from (wait.began_at_ms for wait in (record.level_bake, record.probation) if wait)
     yield from (began_ms for _, began_ms in (record.bake.starts if record.bake else ()))
+    yield record.bake_watch.at_ms if record.bake_watch else 0
     yield from (bake.renewed_at_ms for bake in record.schema_bakes)
     yield from (note.at_ms for note in record.vanished)
     yield from (hold.at_ms for hold in (*holds_of(record), record.pause) if hold)
@@ -102,6 +103,7 @@ def _with_moved_waits(record: ClusterRecord, move: _Move) -> ClusterRecord:
         rollout=record.rollout and _moved_rollout(record.rollout, move),
         probation=_moved(record.probation, move, "began_at_ms"),
         bake=record.bake and _moved_bake(record.bake, move),
+        bake_watch=_moved(record.bake_watch, move, "at_ms"),
         level_bake=_moved(record.level_bake, move, "began_at_ms"),
         schema_bakes=tuple(_moved(bake, move, *times) for bake in record.schema_bakes),
         vanished=tuple(_moved(note, move, "at_ms") for note in record.vanished),

@@ -18,6 +18,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from peerupgrade.core.data.workers import unattended_queues
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import SchemaBake
@@ -86,7 +87,9 @@ def due_schema_bakes(snapshot: FormedSnapshot, now_ms: int) -> tuple[SchemaBake,
         if bake is None or found.since_ms != began_ms:
             due.append(SchemaBake(schema, now_ms, now_ms, setback=found.setback))
         elif schema in awaited and now_ms >= _renewal_ms(snapshot, bake):
-            due.append(replace(bake, renewed_at_ms=now_ms))
+            # The time stands still while due jobs have no worker, as that of a raise does (R99).
+            idle_ms = now_ms - bake.renewed_at_ms if unattended_queues(snapshot) else 0
+            due.append(replace(bake, began_at_ms=bake.began_at_ms + idle_ms, renewed_at_ms=now_ms))
         else:
             due.append(bake)
     return tuple(due)

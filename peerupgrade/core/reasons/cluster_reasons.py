@@ -19,6 +19,7 @@ from peerupgrade.core.model.ways import (
     DEPLOY_FIX,
     ROLL_BACK,
     ROLL_OUT_FIX,
+    SEE_OTHERS,
     Act,
     If,
     Way,
@@ -109,6 +110,30 @@ def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms
     else:
         ways = (wait(), ROLL_BACK.only(If.LASTS), DEPLOY_FIX)
     return Blocker(bake_time.code, "", since_ms, evidence, ways, is_overdue=is_stuck)
+
+
+def bake_after_hold(bake: Bake) -> Blocker:
+    """Return the blocker for a bake time that the hold of a downgrade keeps from running (R99)."""
+    length_s = (bake.ends_at_ms - bake.began_at_ms) // 1000
+    evidence = f"once the hold has ended, {bake.version} gets a whole bake time of {length_s} s"
+    return Blocker(bake_time.code, "", bake.began_at_ms, evidence, (SEE_OTHERS,))
+
+
+@reason("Start a worker, or roll back; or overrule it with `bake end`.", Trait.PASSING)
+def no_worker(record: ClusterRecord, version: Version, jobs: str) -> Blocker:
+    """Jobs are due, and no member takes them, so the bake time stands still (R99)."""
+    noted_ms = record.bake_watch.at_ms if record.bake_watch is not None else 0
+    return Blocker(
+        no_worker.code,
+        "",
+        noted_ms,
+        f"{jobs}, so the bake time of {version} stands still; {record.acting} can still return",
+        (
+            fix(f"start a worker with {version}, and read its log if it does not join"),
+            ROLL_BACK,
+            run(Act.END_BAKE).only(If.TRUSTED),
+        ),
+    )
 
 
 @reason("Roll back, or fix the cause; or overrule it with `bake end`.")

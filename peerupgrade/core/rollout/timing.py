@@ -12,6 +12,7 @@ from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.service import is_in_doubt
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.bake import is_baked
+from peerupgrade.core.raising.bake_clock import expected_bake
 from peerupgrade.core.raising.undisturbed import Undisturbed, undisturbed
 from peerupgrade.core.rollout.members import (
     last_joined_ms,
@@ -156,7 +157,7 @@ def running_bake(snapshot: Snapshot) -> Bake | None:
 
     Both the members' settings and a rollout can ask for a bake time. The one that ends last counts.
     """
-    asked = (snapshot.record.bake if snapshot.record else None, rollout_bake(snapshot))
+    asked = (expected_bake(snapshot), rollout_bake(snapshot))
     return max(
         filter(None, asked), key=lambda bake: (not bake.is_over, bake.ends_at_ms), default=None
     )

@@ -12,6 +12,7 @@ from celery import Celery
 
 from peerupgrade.integrations.backlog import Backlog
 from peerupgrade.integrations.celery.processes import Processes
+from peerupgrade.integrations.celery.queues import announce_queues
 from peerupgrade.integrations.celery.records import Records
 from peerupgrade.integrations.celery.sending import Sending
 from peerupgrade.integrations.celery.tasks import Tasks
@@ -36,6 +37,7 @@ def add_node(app: Celery, node: Node, backlog: Backlog | None = None) -> None:
         backlog: Records the unfinished tasks, so that an upgrade can wait for the old ones. While
             the store is down, tasks are still sent, and are recorded when it returns.
     """
+    announce_queues(app, node, backlog)
     records = Records(node, backlog)
     Sending(node, records).connect(app)
     Processes(app, node, Tasks(app, node, records), records).connect()

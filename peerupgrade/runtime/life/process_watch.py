@@ -21,7 +21,7 @@ from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.inputs import ProcessSeen, ProgramChanged, ProgramState
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import Leave, ReadSnapshot
-from peerupgrade.core.model.member import ProcessReport, StartupNeed
+from peerupgrade.core.model.member import Intake, ProcessReport, StartupNeed
 from peerupgrade.core.model.notes import WARM_UP_NOTE
 from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.model.snapshot import FormedSnapshot, is_formed
@@ -116,6 +116,7 @@ class ProcessWatch:
 
     def _report(self) -> ProcessReport:
         told, now_s = self._membership.process, self._connected.ports.clock.now_s()
+        told = replace(told, intakes=self._intakes())
         if self._membership.config.observes:  # its requests say nothing about the release
             need = self._startup.need
             return replace(told, may_vanish=True, startup_need=need, program=self._name)
@@ -144,6 +145,10 @@ class ProcessWatch:
             hook_sources=self._declared.application.hooks.sources,
             put_back=self._declared.application.put_backs.report(now_s),
         )
+
+    def _intakes(self) -> tuple[Intake, ...]:
+        readers = self._declared.application.intakes.copy()  # another thread may add one
+        return tuple(Intake(name, tuple(sorted(readers[name]()))) for name in sorted(readers))
 
     def _jobs(self, now_s: float) -> tuple[str, ...]:
         """Return the master jobs that this process may be given.

@@ -91,6 +91,7 @@ class Application:
         put_backs: The queued jobs that this worker has lately put back.
         oldest_in_children: Returns the name and the age in seconds of the oldest operation in the
             forked processes, if their pool knows it.
+        intakes: For a backlog, a function that names the queues from which this process takes jobs.
         latency: The latency of the application's own requests for shared data.
         measured: The node's metrics.
         look_up: Returns an error for each of the agent's commands that could not run in an upgrade
@@ -115,6 +116,7 @@ class Application:
         self.oldest_in_children: Callable[[], tuple[str, float] | None] = lambda: None
         self.collections: dict[str, Collection] = {}
         self.backlogs: set[str] = set()
+        self.intakes: dict[str, Callable[[], Iterable[str]]] = {}
         self.databases: list[Database] = []
         self.latency = LatencyMeter()
         self.measured = Measurements()
