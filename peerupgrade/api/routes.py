@@ -645,11 +645,8 @@ class Handlers:
         found = (
             await data.open_jobs(snapshot, command.version, report.liveness) if has_backlogs else ()
         )
-        jobs = tuple(
-            one if request.job_keys else msgspec.structs.replace(one, keys=()) for one in found
-        )
-        warnings = (*unknown, *plan.warnings, *(one.warning for one in jobs))
-        plan = msgspec.structs.replace(plan, warnings=warnings, open_jobs=jobs)
+        warnings = (*unknown, *plan.warnings, *(one.warning for one in found))
+        plan = msgspec.structs.replace(plan, warnings=warnings, open_jobs=tuple(found))
         conversions = []
         if request.convert_back and not plan.obstacles:
             preview = self._view.shared_data.preview_back_conversion

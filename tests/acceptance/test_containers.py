@@ -147,7 +147,10 @@ async def test_a_later_rollback_names_its_command_which_needs_no_node(platform):
     assert (await platform.command("bake", "end"))[0] == ExitCode.OK
     await platform.shows("status", "titles -> cents")
     await new.kill()
-    assert "run: peerupgrade rollback titles --yes --cluster default --store" in await start_old()
+    assert (
+        "run: peerupgrade rollback titles --yes --wait --cluster default --store"
+        in await start_old()
+    )
     code, output = await platform.command("rollback", "titles", "--yes")
     assert code == ExitCode.OK, output
     await behaves_as(await platform.start(OLD), "titles")

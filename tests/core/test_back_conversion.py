@@ -114,7 +114,7 @@ def test_the_option_is_offered_only_if_it_would_help(reversible, is_offered):
     assert found.evidence.startswith("3 records of 'notes' are in the format of 2.0")
     assert ("--convert-back" in found.remedy) is is_offered
     advice = "convert the records back: go --convert-back --wait"
-    assert conversion_advice(state, OLD, "go") == advice * is_offered
+    assert conversion_advice(state, OLD, "go --wait") == advice * is_offered
 
 
 def test_the_advice_first_starts_a_node_that_can_convert():

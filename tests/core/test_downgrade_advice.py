@@ -2,21 +2,21 @@
 
 import pytest
 
-from peerupgrade.core.data.open_jobs import OpenJobs
+from peerupgrade.core.data.open_jobs import BacklogCount, JobGroup
 from peerupgrade.core.explain.refused_release import refused_release, release_of_workers
 from peerupgrade.core.explain.unwanted_raise import without_unwanted_raise
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.holders import holds_of, with_holds
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
-from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.member import Intake, MembershipState, ProcessReport
 from peerupgrade.core.model.notes import downgrade_note
 from peerupgrade.core.model.record import BackConversion
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.snapshot import REFUSAL_MS, RefusedRelease
 from peerupgrade.core.model.ways import ASK_WHY, SEE_OTHERS, Act, If, install, run, wait
-from peerupgrade.core.planning.downgrade_plan import with_prospects
+from peerupgrade.core.planning.downgrade_plan import newer_jobs
 from peerupgrade.core.planning.known_releases import known_releases, unknown_release_warnings
 from peerupgrade.core.reasons.cluster_reasons import hold
 from peerupgrade.core.reasons.codes import Blocker
@@ -162,8 +162,8 @@ def remedy(*members, known=UPGRADED, **more):
 def test_the_advice_for_a_refused_container_names_what_forbids_the_rollback():
     newer = member("b", "2.0", ephemeral=True, collections=BOTH, reversible=REVERSIBLE)
     outdated = member("c", membership=MembershipState.STANDBY)
-    assert "to return to 1.0: peerupgrade rollback 1.0, and then" in remedy(newer, outdated)
-    assert "`peerupgrade rollback 1.0` is needed, but is refused because" in remedy(
+    assert "to return to 1.0: peerupgrade rollback 1.0 --wait, and then" in remedy(newer, outdated)
+    assert "`peerupgrade rollback 1.0 --wait` is needed, but is refused because" in remedy(
         replace(newer, lowest=NEW)
     )
     assert "peerupgrade rollback 1.0 --convert-back --wait" in remedy(newer, collections=NEWER_DATA)
@@ -171,56 +171,59 @@ def test_the_advice_for_a_refused_container_names_what_forbids_the_rollback():
 
 # --- the jobs that a downgrade leaves open --------------------------------------------------------
 
+MAIL = JobGroup("2.0", "mail", 2, 2)
 
-def prospects(*members, known=UPGRADED, down=(), **more):
-    return with_prospects(OpenJobs("jobs", OLD), snapshot(known, *members, **more), are_down(down))
+
+def worker(*queues, name="a", release="2.0", **changes):
+    process = ProcessReport(intakes=(Intake("jobs", queues),))
+    return replace(member(name, release, backlogs=("jobs",), process=process), **changes)
+
+
+def prospects(*members, groups=(MAIL,), is_exact=True, down=(), **more):
+    count, state = BacklogCount(groups, is_exact=is_exact), snapshot(UPGRADED, *members, **more)
+    return newer_jobs("jobs", count, OLD, state, are_down(down))
 
 
 @pytest.mark.parametrize(
-    ("changes", "down", "newer", "older"),
+    ("one", "down", "newer", "older"),
     [
-        ({}, "", True, False),
-        ({"installed": OLD}, "", False, True),
-        ({"collections": {}}, "", False, False),
-        ({"membership": MembershipState.AWAY}, "", False, False),
-        ({"lease_until_ms": 1, "lease_ms": 1}, "", False, False),
-        ({}, "a", False, False),
+        (worker("mail"), "", True, False),
+        (worker(""), "", True, False),
+        (worker(process=ProcessReport()), "", True, False),  # it cannot say
+        (worker("mail", release="1.0"), "", False, True),
+        (worker("mail", release="1.5"), "", False, False),
+        (worker(), "", False, False),
+        (worker("reports"), "", False, False),
+        (worker("mail", backlogs=()), "", False, False),
+        (worker("mail", membership=MembershipState.AWAY), "", False, False),
+        (worker("mail", lease_until_ms=1, lease_ms=1), "", False, False),
+        (worker("mail"), "a", False, False),
     ],
 )
-def test_only_a_serving_member_with_the_backlog_may_run_its_jobs(changes, down, newer, older):
-    jobs = prospects(replace(member("a", "2.0", collections={"jobs": ()}), **changes), down=down)
+def test_only_a_living_worker_for_its_queue_and_release_may_run_a_job(one, down, newer, older):
+    jobs = prospects(one, down=down)
     assert (jobs.has_workers, jobs.has_older_workers) == (newer, older)
 
 
-@pytest.mark.parametrize(
-    ("acting", "unwritable", "converts_back"),
-    [("2.0", ("new",), True), ("1.0", ("later", "new"), False)],
-)
-def test_the_collections_that_jobs_write_differently_at_the_lower_version(
-    acting, unwritable, converts_back
-):
-    formats = {"old": (OLD,), "both": (OLD, NEW), "new": (NEW,), "later": (V("3.0"),)}
-    known = record(acting, level=HIGHEST_LEVEL)
-    jobs = prospects(member("a", "3.0", collections=formats, reversible={}), known=known)
-    assert (jobs.unwritable, jobs.downgraded) == (unwritable, ("both",))
-    assert jobs.converts_back is converts_back
+def test_only_the_due_jobs_of_newer_versions_need_a_worker():
+    old, later = JobGroup("1.0", "reports", 7, 7), JobGroup("2.0", "reports", 4, 0)
+    jobs = prospects(worker("mail"), groups=(old, later, MAIL))
+    assert (jobs.jobs, jobs.due, jobs.stranded) == (6, 2, ())
+    assert prospects(groups=(old,)) is None
 
 
-@pytest.mark.parametrize(
-    ("formats", "reversible", "data", "converts_back"),
-    [
-        ((OLD,), REVERSIBLE, {}, False),
-        ((OLD, NEW), REVERSIBLE, {}, True),
-        ((OLD, NEW), {}, {}, True),  # no stored record needs the missing downgrade
-        ((OLD, NEW), {}, NEWER_DATA, True),
-    ],
-)
-def test_converting_back_is_advised_if_it_is_possible_or_needed(
-    formats, reversible, data, converts_back
-):
-    worker = member("a", "2.0", collections={"notes": formats}, reversible=reversible)
-    jobs = prospects(worker, collections=data)
-    assert jobs.converts_back is converts_back
+def test_nobody_waits_for_the_job_of_a_forgotten_change():
+    assert not prospects(worker(""), groups=(replace(MAIL, version="forgotten"),)).has_workers
+
+
+def test_a_backlog_that_was_not_read_to_its_end_is_awaited_only_beside_a_newer_worker():
+    assert prospects(worker("mail"), groups=(), is_exact=False).has_workers
+    assert not prospects(worker(), groups=(), is_exact=False).has_workers
+
+
+@pytest.mark.parametrize("data", [{}, NEWER_DATA])
+def test_converting_back_is_advised_if_it_is_needed(data):
+    assert prospects(worker("mail"), collections=data).converts_back is bool(data)
 
 
 # --- a release that the cluster has never run -----------------------------------------------------

@@ -113,7 +113,7 @@ def test_why_does_not_ask_for_the_newer_version():
     assert "older_version" not in codes
     end = EndedRollout("3.9", V("1.0"), 1, 2, aborted=True, downgrade=True)
     (left,) = find_blockers(view("1.0", *half, rollout_end=end), 1_000_000)
-    assert "peerupgrade rollback 1.0; or: peerupgrade upgrade start 2.0" in left.remedy
+    assert "peerupgrade rollback 1.0 --wait; or: peerupgrade upgrade start 2.0" in left.remedy
 
 
 def test_a_downgrade_that_was_aborted_is_not_rolled_back_to_its_own_version():

@@ -191,7 +191,7 @@ def test_a_downgrade_gives_up_the_release_that_it_has_removed():
         level=HIGHEST_LEVEL,
     )
     assert reason(joined, "older_version").remedy.startswith(
-        "peerupgrade rollback 1.0; or, to roll out"
+        "peerupgrade rollback 1.0 --wait; or, to roll out"
     )
 
 

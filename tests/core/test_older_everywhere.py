@@ -110,7 +110,7 @@ def test_the_advice_depends_on_the_members_with_the_newer_release(other, dead, a
 
 def test_the_warning_about_a_refused_node_advises_the_rollback_unless_others_serve():
     *_, remedy = refused_release(cluster(refused_release=REFUSED), NOW_MS)
-    assert remedy.startswith("to let 1.0 serve: peerupgrade rollback 1.0; ")
+    assert remedy.startswith("to let 1.0 serve: peerupgrade rollback 1.0 --wait; ")
     *_, remedy = refused_release(cluster(member("b", "2.0"), refused_release=REFUSED), NOW_MS)
     assert "rollback" not in remedy
 
@@ -135,7 +135,7 @@ def without_master(seen):
 def test_the_rollback_is_advised_if_every_node_has_exited_with_the_older_release():
     found = without_master(cluster(exited("a"), exited("b")))
     assert found.evidence.endswith("1.0 cannot serve, because the cluster acts at 2.0")
-    assert found.remedy.startswith("to let 1.0 serve: peerupgrade rollback 1.0; ")
+    assert found.remedy.startswith("to let 1.0 serve: peerupgrade rollback 1.0 --wait; ")
 
 
 @pytest.mark.parametrize(
@@ -153,7 +153,7 @@ def test_a_rollback_is_no_remedy_for_a_running_node_that_finds_no_master():
 def test_the_warning_about_a_member_that_is_too_old_to_start_names_the_acting_version():
     ((_, evidence, remedy),) = failed_applications(cluster(exited("a")), NOW_MS, bool)
     assert evidence.endswith("cannot start with release 1.0, because the cluster acts at 2.0")
-    assert remedy.startswith("to let 1.0 serve: peerupgrade rollback 1.0; ")
+    assert remedy.startswith("to let 1.0 serve: peerupgrade rollback 1.0 --wait; ")
     beside_newer = cluster(exited("a"), member("b", "2.0"))
     ((*_, remedy),) = failed_applications(beside_newer, NOW_MS, bool)
     assert remedy == "install 2.0 or newer on a"
@@ -189,7 +189,7 @@ def test_waiting_is_advised_while_a_platform_or_a_downgrade_may_help():
 def test_serving_containers_do_not_hide_the_way_back(ephemeral, command):
     serving = [member(name, "2.0", ephemeral=name in ephemeral) for name in "ab"]
     remedy = refused_release(cluster(*serving, refused_release=REFUSED), NOW_MS)[2]
-    assert f"peerupgrade {command}," in remedy if command else "peerupgrade" not in remedy
+    assert f"peerupgrade {command} --wait," in remedy if command else "peerupgrade" not in remedy
 
 
 def test_a_member_that_was_stopped_after_its_startup_has_not_failed_to_start():

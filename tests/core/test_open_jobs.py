@@ -15,7 +15,7 @@ JOB_ID = "0123456789abcdef" * 2
 
 
 def jobs(**changes):
-    return OpenJobs("mail", V("1.0"), **changes)
+    return OpenJobs("mail", V("1.0"), **{"due": changes.get("jobs", 0), **changes})
 
 
 @pytest.mark.parametrize(
@@ -39,20 +39,10 @@ def test_the_warning_claims_only_what_was_read(found, has):
     assert found.warning == f"{found.evidence}; {found.remedy}"
 
 
-def test_the_risk_names_the_collections_that_a_job_cannot_write_in_full():
-    assert jobs().risk == ""
-    job = "a job that runs while the cluster acts at 1.0"
-    assert jobs(unwritable=("tags",)).risk == f"{job} fails if it writes to 'tags'"
-    assert jobs(unwritable=("tags",), downgraded=("notes",)).risk == (
-        f"{job} fails if it writes to 'tags', and fails if it writes a new field to 'notes'"
-    )
-
-
 def test_the_remedy_lets_the_newer_workers_finish():
     assert jobs(jobs=1).remedy == (
         "before you replace the newer workers, let them finish: peerupgrade downgrade start 1.0"
-        " --wait-for-jobs. Cancel a job that is due much later, and send it again after the"
-        " downgrade. Delete a job that no worker can finish from its queue, and call"
+        " --wait. Delete a job that no worker can finish from its queue, and call"
         " Backlog.give_up(after='1.0')"
     )
 
@@ -61,14 +51,15 @@ def test_the_remedy_lets_the_newer_workers_finish():
     ("changes", "words"),
     [
         ({"has_older_workers": True}, "stop the older workers, which may take them. Then, before"),
-        ({"converts_back": True}, "start 1.0 --convert-back --wait-for-jobs."),
-        ({"unwritable": ("tags",)}, "Even on a newer worker, a job that runs"),
-        ({"schedules": 1}, "Cancel a repeated schedule, or a job that"),
-        ({"has_workers": False}, "no newer worker is left to run them. Start one"),
+        ({"converts_back": True}, "start 1.0 --convert-back --wait."),
+        ({"due": 0}, "(1 not due yet), which workers with 1.0 may fail to run; no command waits"),
+        ({"schedules": 1}, "No command waits for a repeated schedule, or a job that"),
+        ({"stranded": ("",)}, "no newer worker is left to run them. Start one"),
+        ({"stranded": ("slow",)}, "no newer worker is left to run them in 'slow'. Start one"),
     ],
 )
 def test_the_remedy_fits_the_situation(changes, words):
-    assert words in jobs(**changes).remedy
+    assert words in jobs(jobs=1, **changes).warning
 
 
 @pytest.mark.parametrize(

@@ -143,7 +143,7 @@ def test_a_requested_downgrade_is_decided_first(version, installed):
 
 def test_containers_go_back_only_after_the_acting_version_has_fallen():
     found = obstacle(cluster(member("a", "2.0", ephemeral=True), acting="2.0"), back_to())
-    assert str(found.ways[0]).startswith("run `peerupgrade rollback 1.0`, then roll back")
+    assert str(found.ways[0]).startswith("run `peerupgrade rollback 1.0 --wait`, then roll back")
 
 
 def test_there_is_nothing_to_do_if_all_nodes_but_the_containers_are_skipped():

@@ -172,7 +172,7 @@ async def test_an_old_release_stops_serving_when_it_learns_that_it_is_too_old(cl
     with pytest.raises(peerupgrade.SuspendedError):
         await answers(old, "titles", fallback=True)
     assert "installed titles, the cluster acts at cents" in caplog.text
-    assert "peerupgrade rollback titles --cluster" in caplog.text
+    assert "peerupgrade rollback titles --wait --cluster" in caplog.text
     await cluster.downgrade("titles")
     await cluster.advance(seconds=3)
     assert await answers(old, "titles")

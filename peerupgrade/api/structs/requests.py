@@ -476,7 +476,7 @@ class PlanDowngrade(Downgrade, frozen=True, kw_only=True):
     Attributes:
         sample: With `convert_back`, how many records of each collection to convert as a trial. To
             try all, give 0, and use `/v1/data/rehearse`.
-        job_keys: Whether to identify each open job, so that a client can tell when it has ended.
+        job_keys: Has no effect. The command line of 0.6.0 sends it.
     """
 
     sample: Annotated[int, Meta(ge=0, le=SAMPLE_MAX)] = SAMPLE

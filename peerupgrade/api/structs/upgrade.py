@@ -390,23 +390,21 @@ class OpenJobs(Response, frozen=True, kw_only=True):
     Attributes:
         backlog: The name of the backlog.
         jobs: The number of those jobs that are not done.
+        due: How many of them may have begun by now; null from a node with 0.6.0.
         schedules: The number of tasks with repeated schedules, which keep sending such jobs.
         is_complete: Whether the whole backlog was read. Otherwise there may be more.
         evidence: The same as a sentence.
-        keys: An identifier of each job, if `job_keys` was given.
-        has_workers: Whether a member with a newer release answers, and has this backlog.
-        risk: What the lower acting version may do to a job even on such a member, or empty.
+        has_workers: Whether each due job has a living worker with its release.
         warning: The evidence with its remedies, as it appears among the plan's warnings.
     """
 
     backlog: str = ""
     jobs: int = 0
+    due: int | None = None
     schedules: int = 0
     is_complete: bool = False
     evidence: str = ""
-    keys: tuple[str, ...] = ()
     has_workers: bool = False
-    risk: str = ""
     warning: str = ""
 
 

@@ -96,14 +96,17 @@ def _print(plan: DowngradePlan) -> None:
 
 
 @command("downgrade start", responds="start_downgrade")
-async def start(  # noqa: PLR0913 - they are its options
+async def start(
     version: _Version,
     /,
     *,
     reason: Reason = "",
-    wait: Annotated[bool, flag("Wait until every node operates at it.")] = False,
-    wait_for_jobs: Annotated[
-        bool, flag("Like --wait, but also wait until the queued jobs of newer versions have ended.")
+    wait: Annotated[
+        bool,
+        flag(
+            "Wait until every node operates at it, and the due jobs of newer versions have ended.",
+            name=("--wait", "--wait-for-jobs"),
+        ),
     ] = False,
     convert_back: ConvertBack = False,
     lossy: Lossy = (),
@@ -122,15 +125,13 @@ async def start(  # noqa: PLR0913 - they are its options
     release` aborts the downgrade. The command first tries records for up to ten seconds, and is
     refused if one would lose a field that is not named as lossy. Any later such record is parked.
 
-    The command warns of the open jobs of newer versions that a `Backlog` has recorded. With
-    --wait-for-jobs, it waits until they have ended, so keep the newer workers running. If the lower
-    version could harm their writes to shared data, it first waits for the jobs that are open now,
-    and lowers the version only then. It exits with 5 if no newer worker is left.
+    The command warns of the open jobs of newer versions that a `Backlog` has recorded. With --wait,
+    it lowers the version, and then waits for those that are due, so keep the newer workers running.
 
     With --wait the exit code is 0 once every node operates at the version, and its release may
-    serve. It is 5 if the master has refused the downgrade, or if the conversion was aborted or
-    needs an operator. If the cluster has gone back to the version already, the command changes
-    nothing, and succeeds.
+    serve. It is 5 if the master has refused the downgrade, if the conversion was aborted or needs
+    an operator, or if a due job has no newer worker. If the cluster has gone back to the version
+    already, the command changes nothing, and only waits.
 
     Examples:
         peerupgrade downgrade plan 1.0
@@ -139,24 +140,14 @@ async def start(  # noqa: PLR0913 - they are its options
     """
     chosen = choose(target)
     client = chosen.client
-    wait = wait or wait_for_jobs
     cluster = await client.cluster()
     if await has_requested(client, cluster, version):
         requested: ClusterRecord = cluster
     elif await has_gone_back(client, cluster, version):
-        return await _repeat(client, cluster, target, wait=wait, for_jobs=wait_for_jobs)
+        return await _repeat(client, cluster, target, wait=wait)
     else:
-        if wait_for_jobs and (
-            failure := await open_jobs.early_wait_failure(
-                client, version, convert_back=convert_back
-            )
-        ):
-            await client.cluster()  # --json prints the latest response
-            target.print_outcome(client, failure)
-            return ExitCode.NOT_SETTLED
         if convert_back and not (target.as_json or await _passes_trial(client, version, lossy)):
             return ExitCode.NOT_SETTLED
-        await open_jobs.warn_of_harm(client, version, convert_back=convert_back)
         requested = await client.start_downgrade(
             version=version,
             by=author(by),
@@ -178,7 +169,7 @@ async def start(  # noqa: PLR0913 - they are its options
             # The cluster may spell the version differently.
             lowered_to = requested.downgrade.version if requested.downgrade else version
             return await _finish(
-                client, lowered_to, target, convert_back=convert_back, for_jobs=wait_for_jobs
+                client, lowered_to, target, convert_back=convert_back, for_jobs=wait
             )
     if not target.printed_json(client):
         await print_refusal(client)
@@ -219,17 +210,18 @@ async def has_gone_back(client: Client, cluster: Cluster, version: str) -> bool:
     return False
 
 
-async def _repeat(
-    client: Client, cluster: Cluster, target: Target, *, wait: bool, for_jobs: bool
-) -> int:
+async def _repeat(client: Client, cluster: Cluster, target: Target, *, wait: bool) -> int:
     """Answer the repetition of a downgrade that has lowered the acting version already."""
     version, converts = plain(cluster.acting), cluster.converting_back_from is not None
-    if wait and (for_jobs or converts or cluster.settled is False):
+    if wait and (converts or cluster.settled is False):
         if not converts:
             await is_lowered(client, cluster.downgrades - 1, settled=True)
         return await _finish(
-            client, cluster.acting or "", target, convert_back=converts, for_jobs=for_jobs
+            client, cluster.acting or "", target, convert_back=converts, for_jobs=True
         )
+    if wait and (failure := await open_jobs.wait_failure(client, cluster.acting or "")):
+        await client.cluster()  # --json prints the latest response
+        return _fail(client, target, failure)
     message = f"nothing was changed: the cluster has gone back to {version} already"
     if converts:
         message += f". Deploy {version} only after the conversion; see peerupgrade data show"
@@ -250,14 +242,22 @@ async def _finish(
     failure = await conversion_failure(client, version) if convert_back else ""
     if for_jobs and not failure:
         failure = await open_jobs.wait_failure(client, version)
-    told = "" if failure else await open_jobs.warn(client, version)
+    if failure:
+        return _fail(client, target, failure)
+    told = await open_jobs.warn(client, version)
     success = f"all nodes operate at {version}, and the acting version is held"
     if convert_back:
         success += f". Now deploy {version}, and only then end the hold with peerupgrade release"
-    target.print_outcome(client, failure or success)
-    if not failure:
-        await print_problems(client, told)
-    return ExitCode.NOT_SETTLED if failure else ExitCode.OK
+    target.print_outcome(client, success)
+    await print_problems(client, told)
+    return ExitCode.OK
+
+
+def _fail(client: Client, target: Target, failure: str) -> int:
+    """Print why the older release must not be deployed yet, which the JSON does not say."""
+    target.printed_json(client)
+    print_message(failure)
+    return ExitCode.NOT_SETTLED
 
 
 async def conversion_failure(client: Client, version: str) -> str:

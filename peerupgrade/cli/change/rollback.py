@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Annotated, Any
@@ -13,12 +14,12 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.rollout_goal import Goal, goal_of
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import DowngradePlan, Upgrade
-from peerupgrade.cli.change import downgrade, previews, rollback_containers
+from peerupgrade.cli.change import downgrade, open_jobs, previews, rollback_containers
 from peerupgrade.cli.change.upgrade import DEFAULT_CONTROL, Control, NodeScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import author, flag, option
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy
-from peerupgrade.cli.options.target import ChosenNode, choose, next_poll
+from peerupgrade.cli.options.target import ChosenNode, choose, connect, next_poll
 from peerupgrade.cli.options.versions import is_newer
 from peerupgrade.cli.terminal.assessment import (
     assess_beside,
@@ -100,10 +101,15 @@ async def rollback(
     also in a repetition, and 5 if the rollout pauses, is aborted or outlasts --timeout. With
     ephemeral nodes, it is 0 once the older release may serve.
 
+    --wait also waits for the due jobs of newer versions that a `Backlog` has recorded, and exits
+    with 5 if no newer worker is left for them. No installation waits for jobs, so to let them end
+    on hosts, run `peerupgrade downgrade start VERSION --wait` first.
+
     Examples:
-        peerupgrade rollback 1.0
+        peerupgrade rollback 1.0 --wait
         peerupgrade rollback 1.0 --yes --reason "2.0 is slow" --wait
     """
+    began_s = asyncio.get_running_loop().time()
     node = choose(control)
     client = node.client
     skip, strategy = await scope.left_out(client), chosen.given() or None
@@ -120,11 +126,12 @@ async def rollback(
     if plan.repeats is not None and control.waits:
         goal = Goal(plan.repeats.id, plan.repeats.rollback, for_any_cause=True)
         message = f"the rollback to {version} has begun already"
-        return await _finish(control, client, version, message, goal)
+        code = await _finish(control, client, version, message, goal)
+        return code or await _wait_for_jobs(control, version, began_s)
     if plan.obstacles:
         code = await control.attach(client, plan.obstacles[0].rule, version, skip)
         if code is not None:
-            return code
+            return code or await _wait_for_jobs(control, version, began_s)
     plan = await _with_trial(client, plan, scope, control)
     _print_preview(plan, _steps(plan), await assess_beside(client, before), scope, control)
     if (code := _declined(plan, scope, control)) is not None:
@@ -156,7 +163,24 @@ async def rollback(
     # A rollback keeps the id of its rollout, whereas a downgrade gets a new one.
     earlier = [rollout.id for rollout in (running, before.last_rollout) if rollout is not None]
     goal = Goal(requested.rollout_id, requested.rollout_id in earlier, for_any_cause=True)
-    return await _finish(control, client, version, message, goal)
+    code = await _finish(control, client, version, message, goal)
+    return code or await _wait_for_jobs(control, version, began_s)
+
+
+async def _wait_for_jobs(control: Control, version: str, began_s: float) -> int:
+    """With --wait, wait for the newer jobs that the rollout has left; return the exit code."""
+    if not control.waits:
+        return ExitCode.OK
+    client = connect(control)  # the node that has answered so far may have been restarted
+    limit_s = None if control.timeout is None else began_s + control.timeout.total_seconds()
+    try:
+        async with asyncio.timeout_at(limit_s):
+            failure = await open_jobs.wait_failure(client, version)
+    except TimeoutError:
+        failure = "the time of --timeout is over, and newer jobs may be left; see peerupgrade why"
+    if failure:
+        print_message(failure)
+    return ExitCode.NOT_SETTLED if failure else ExitCode.OK
 
 
 async def _roll_back_containers(
@@ -203,7 +227,7 @@ async def _default_version(client: Client, upgrade: Upgrade) -> str:
         raise UnavailableError("the version to go back to is not known", hint=upgrade.note)
     raise ConfigError(
         f"the cluster knows no version before {upgrade.acting}",
-        hint="name one: peerupgrade rollback VERSION",
+        hint="name one: peerupgrade rollback VERSION --wait",
     )
 
 
@@ -226,7 +250,7 @@ async def _check_not_rolled_back(client: Client, upgrade: Upgrade) -> None:
     target = upgrade.rollback_to
     if target and (await client.plan_downgrade(version=target, install=True)).gives_up:
         return  # a member still has a partial installation
-    further = f"peerupgrade rollback {plain(target or 'VERSION')}"
+    further = f"peerupgrade rollback {plain(target or 'VERSION')} --wait"
     raise ConfigError(
         f"{plain(last.version)} is gone already, because its rollout was rolled back automatically;"
         " nothing was changed",

@@ -90,17 +90,17 @@ async def _failure(node: ChosenNode, version: str, *, waits: bool) -> str:
     client = node.client
     # If no node runs that could decide, this command is the master until the end.
     master = node.visitor.temporary_master() if node.visitor is not None else None
-    waits = waits or master is not None
     async with master or nullcontext():
         while (cluster := await client.cluster()).live is False or cluster.downgrade is not None:
             await next_poll()
         if not await is_same_version(client, cluster.acting or "", version):
             await downgrade.print_refusal(client)
             return f"the cluster still acts at {plain(cluster.acting)}"
-        if not waits:
+        if not waits and master is None:
             return ""
         await downgrade.is_lowered(client, cluster.downgrades - 1, settled=True)
-        return await downgrade.conversion_failure(client, cluster.acting or "")
+        failure = await downgrade.conversion_failure(client, cluster.acting or "")
+    return failure or (await open_jobs.wait_failure(client, version) if waits else "")
 
 
 async def _next_steps(client: Client, version: str) -> list[str]:
@@ -114,6 +114,11 @@ async def _next_steps(client: Client, version: str) -> list[str]:
     if cluster.converting_back_from:
         deploy = (
             f"deploy {version} only after the records are converted back; to wait for that:"
+            f" peerupgrade rollback {version} --wait"
+        )
+    elif open_jobs.awaited(plan.open_jobs):
+        deploy = (
+            f"deploy {version} only after the newer jobs have ended; to wait for that:"
             f" peerupgrade rollback {version} --wait"
         )
     elif not has_newer_containers(plan) and cluster.member_count:

@@ -546,8 +546,8 @@ async def abort(
 ) -> int:
     """End the rollout; nodes that are down come back.
 
-    Every node keeps its installed version; to go back, use `peerupgrade rollback VERSION`. The
-    acting version does not rise to an aborted release, even if every node has it.
+    Every node keeps its installed version; to go back, use `peerupgrade rollback VERSION --wait`.
+    The acting version does not rise to an aborted release, even if every node has it.
 
     --rollback rolls back the current or last rollout to the last good release, and is refused once
     the acting version has risen.

@@ -6,9 +6,6 @@ is needed most when no member is left. So a collection that no member has counts
 format, keys and values are all those of one.
 
 Open jobs never forbid a downgrade, because an incident cannot wait for a job that is due next week.
-
-A job behaves as the acting version, not as the one that it was sent under. So lowering that version
-can harm a job even on a newer worker, if the job writes to a collection that has a newer format.
 """
 
 from __future__ import annotations
@@ -65,28 +62,28 @@ class OpenJobs(Struct, frozen=True):
     """What one backlog has of versions that are newer than `version`.
 
     Attributes:
+        due: How many of the `jobs` may have begun by now.
         schedules: The number of tasks with repeated schedules, which keep sending such jobs.
         is_complete: Whether every record was read. Otherwise there may be more.
-        keys: The keys of the jobs' records, without the names of the jobs.
-        has_workers: Whether a member with a newer release answers, and has this backlog. It may
-            only send jobs, which nobody else can tell.
-        has_older_workers: The same for the members without a newer release.
-        unwritable: The collections that have no format of `version`.
-        downgraded: The collections whose writes go through a `downgrade` at `version`.
+        stranded: The queues in which due jobs have no living worker with their release.
+        has_older_workers: Whether a worker without a newer release may take the jobs.
         converts_back: Whether the advised downgrade must convert records back.
     """
 
     backlog: str
     version: Version
     jobs: int = 0
+    due: int = 0
     schedules: int = 0
     is_complete: bool = True
-    keys: tuple[str, ...] = ()
-    has_workers: bool = True
+    stranded: tuple[str, ...] = ()
     has_older_workers: bool = False
-    unwritable: tuple[str, ...] = ()
-    downgraded: tuple[str, ...] = ()
     converts_back: bool = False
+
+    @property
+    def has_workers(self) -> bool:
+        """True if waiting can help, because every due job has a worker that can run it."""
+        return not self.stranded
 
     @property
     def evidence(self) -> str:
@@ -97,40 +94,38 @@ class OpenJobs(Struct, frozen=True):
         if not self.is_complete:
             has = f"has at least {found}" if found else "may have open jobs"
             has = f"could not be read to its end, and {has}"
+        later = f" ({self.jobs - self.due} not due yet)" if self.due < self.jobs else ""
         return (
-            f"the backlog {self.backlog!r} {has} of versions newer than {self.version}, which"
-            f" workers with {self.version} may fail to run"
+            f"the backlog {self.backlog!r} {has} of versions newer than {self.version}{later},"
+            f" which workers with {self.version} may fail to run"
         )
-
-    @property
-    def risk(self) -> str:
-        """What the lower acting version does to a job on a newer worker; "" if nothing is known."""
-        harms = (
-            (self.unwritable, "fails if it writes to {}"),
-            (self.downgraded, "fails if it writes a new field to {}"),
-        )
-        found = [text.format(names_in_prose([*map(repr, names)])) for names, text in harms if names]
-        lowered = f"job that runs while the cluster acts at {self.version}"
-        return f"a {lowered} {', and '.join(found)}" if found else ""
 
     @property
     def remedy(self) -> str:
         """The second half of the warning."""
         give_up = f"from its queue, and call Backlog.give_up(after={self.version.text!r})"
-        if not self.has_workers:
+        if self.stranded:
+            named = names_in_prose([repr(queue) for queue in self.stranded if queue])
             return (
-                "no newer worker is left to run them. Start one, and stop any older workers. Or"
-                f" save the arguments of each job, delete it {give_up}"
+                f"no newer worker is left to run them{named and f' in {named}'}. Start one, and"
+                f" stop any older workers. Or save the arguments of each job, delete it {give_up}"
             )
-        first = "stop the older workers, which may take them. Then, " * self.has_older_workers
-        options = "--convert-back --wait-for-jobs" if self.converts_back else "--wait-for-jobs"
-        risk = f" Even on a newer worker, {self.risk}." if self.risk else ""
-        later = "a repeated schedule, or a job" if self.schedules else "a job"
-        return (
-            f"{first}before you replace the newer workers, let them finish: peerupgrade downgrade"
-            f" start {self.version} {options}.{risk} Cancel {later} that is due much later, and"
-            f" send it again after the downgrade. Delete a job that no worker can finish {give_up}"
-        )
+        sentences = []
+        if self.due or not self.is_complete:
+            first = "stop the older workers, which may take them. Then, " * self.has_older_workers
+            options = "--convert-back --wait" if self.converts_back else "--wait"
+            sentences.append(
+                f"{first}before you replace the newer workers, let them finish: peerupgrade"
+                f" downgrade start {self.version} {options}. Delete a job that no worker can finish"
+                f" {give_up}"
+            )
+        if self.schedules or self.due < self.jobs:
+            later = "a repeated schedule, or a job" if self.schedules else "a job"
+            sentences.append(
+                f"{'No' if sentences else 'no'} command waits for {later} that is due later. Cancel"
+                " it, and send it again after the downgrade"
+            )
+        return ". ".join(sentences)
 
     @property
     def warning(self) -> str:

@@ -74,7 +74,7 @@ def _rollback_advice(snapshot: FormedSnapshot, older: Version) -> str:
     newer = [member for member in snapshot.members.values() if member.installed > older]
     # A rollback would drain the hosts, which another tool may deploy.
     words = "rollback" if are_all_ephemeral(newer) else "downgrade start"
-    command = f"peerupgrade {words} {older}"
+    command = f"peerupgrade {words} {older} --wait"
     if advice := conversion_advice(snapshot, older, command):
         return f", {advice}"
     no_changes = record.scheme.partition("\n")[0]

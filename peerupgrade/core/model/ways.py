@@ -198,7 +198,9 @@ def _words(way: Way) -> str:
     text = way.words
     if not text:
         named = names if way.act in _TAKE_SEVERAL and len(names) <= NAMES_MAX else names[:1]
-        text = " ".join(("peerupgrade", way.act, *named, *way.arguments))
+        # Without that option, the command would succeed while newer jobs are still queued.
+        waits = ("--wait",) if way.act in (Act.ROLLBACK, Act.DOWNGRADE) else ()
+        text = " ".join(("peerupgrade", way.act, *named, *way.arguments, *waits))
         if others := names[len(named) :]:
             text += f", and likewise for {names_in_prose(others)}"
     if lead := ", ".join(filter(None, (way.condition, way.purpose))):

@@ -7,9 +7,16 @@ from collections.abc import Iterable
 from msgspec import Struct
 from msgspec.structs import replace
 
-from peerupgrade.core.data.open_jobs import OpenJobs
+from peerupgrade.core.data.open_jobs import (
+    BacklogCount,
+    JobGroup,
+    OpenJobs,
+    is_newer_job,
+)
+from peerupgrade.core.data.progress import format_version
+from peerupgrade.core.data.workers import workers_of
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, Verdict
-from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.member import ANY_QUEUE, MembershipState
 from peerupgrade.core.model.names import names_in_prose, sort_naturally
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_options import Strategy
@@ -112,34 +119,39 @@ def plan_downgrade(
     return _with_dead(plan, snapshot, liveness, lowers=command.version < record.acting)
 
 
-def with_prospects(jobs: OpenJobs, snapshot: FormedSnapshot, liveness: Liveness) -> OpenJobs:
-    """Add to a count of open jobs who may run them, and what the lower version does to them."""
-    version, acting, members = jobs.version, snapshot.record.acting, snapshot.members.values()
+def newer_jobs(
+    name: str, count: BacklogCount, version: Version, snapshot: FormedSnapshot, liveness: Liveness
+) -> OpenJobs | None:
+    """Return what a backlog has of newer versions, and who may run it; None if it has nothing."""
+    scheme = snapshot.record.scheme
+    newer = [one for one in count.groups if one.open and is_newer_job(scheme, one.version, version)]
+    schedules = sum(is_newer_job(scheme, sent_under, version) for _, sent_under in count.schedules)
+    if not (newer or schedules) and count.is_exact:
+        return None
     silent = liveness.names(Verdict.DOWN, Verdict.STOPPED, Verdict.CUT_OFF)
-    releases = {
-        member.installed
-        for member in members
-        if jobs.backlog in member.collections
-        and member.membership is MembershipState.SERVING
-        and not (member.id in silent or member.has_lease_ended(snapshot.now_ms))
-    }
-    unwritable, downgraded = set[str](), set[str]()
-    for member in members:
-        for name, formats in member.collections.items():
-            # Once the version is lowered, the record no longer says how high it has been.
-            if any(version < one and (one <= acting or acting <= version) for one in formats):
-                (unwritable if version < min(formats) else downgraded).add(name)
-    # Even if no newer record exists yet, the jobs may write one during the wait.
-    converts_back = bool(version < acting and (unwritable or downgraded)) and (
-        bool(obstacles(snapshot, version)) or not obstacles(snapshot, version, converts_back=True)
-    )
-    return replace(
-        jobs,
-        has_workers=any(release > version for release in releases),
-        has_older_workers=any(release <= version for release in releases),
-        unwritable=tuple(sorted(unwritable)),
-        downgraded=tuple(sorted(downgraded)),
-        converts_back=converts_back,
+
+    def releases(queue: str) -> set[Version]:
+        return {one.installed for one in workers_of(snapshot, name, queue) if one.id not in silent}
+
+    def has_worker(group: JobGroup) -> bool:
+        # No member has the release of a version that the cluster has forgotten.
+        needed = format_version(scheme, group.version)
+        return needed is not None and any(release >= needed for release in releases(group.queue))
+
+    due = [group for group in newer if group.due]
+    stranded = {group.queue for group in due if not has_worker(group)}
+    if not (count.is_exact or any(release > version for release in releases(ANY_QUEUE))):
+        stranded.add(ANY_QUEUE)
+    return OpenJobs(
+        name,
+        version,
+        jobs=sum(group.open for group in newer),
+        due=sum(group.due for group in due),
+        schedules=schedules,
+        is_complete=count.is_exact,
+        stranded=tuple(sorted(stranded)),
+        has_older_workers=any(one <= version for group in due for one in releases(group.queue)),
+        converts_back=any(one.rule == Rule.NEWER_DOCUMENTS for one in obstacles(snapshot, version)),
     )
 
 

@@ -99,9 +99,7 @@ def expected_bake(snapshot: Snapshot) -> Bake | None:
     if record is None:
         return None
     bake = _running(record)
-    if bake is None or (
-        groups.names_where(snapshot, _runs, snapshot.now_ms) and not is_stopped(record)
-    ):
+    if bake is None or (_has_running_member(snapshot) and not is_stopped(record)):
         return record.bake
     return _without(snapshot, bake, _noted_ms(record, bake), snapshot.now_ms)
 

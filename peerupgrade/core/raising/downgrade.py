@@ -338,8 +338,9 @@ def conversion_advice(snapshot: Snapshot, target: Version, command: str) -> str:
     rules = {obstacle.rule for obstacle in obstacles(snapshot, target, converts_back=True)}
     if not is_formed(snapshot) or rules - {Rule.NO_CODECS} or not newer_documents(snapshot, target):
         return ""
+    with_option = command.replace(" --wait", " --convert-back --wait")
     first = f"start one node with {snapshot.record.acting}, which has the downgrade, and "
-    return f"{first if rules else ''}convert the records back: {command} --convert-back --wait"
+    return f"{first if rules else ''}convert the records back: {with_option}"
 
 
 class RequestDowngrade(Struct, frozen=True):

@@ -242,8 +242,8 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
             version, *names, words="roll back with the platform that runs their containers"
         )
         if version < record.acting:
-            flags = " --convert-back --wait" if command.converts_back else ""
-            way = fix(f"run `peerupgrade rollback {version}{flags}`").before(way)
+            flags = " --convert-back" if command.converts_back else ""
+            way = fix(f"run `peerupgrade rollback {version}{flags} --wait`").before(way)
         found.append(Obstacle(Rule.EPHEMERAL, ephemeral_text(names), (way,)))
     elif {member.id for member in newer if takes_part(member)} <= set(command.skip):
         evidence = f"no node has a newer version than {version}"

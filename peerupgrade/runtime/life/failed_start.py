@@ -57,17 +57,17 @@ def no_election(name: str, failures: Sequence[Failed]) -> UnavailableError:
 
 def _downgrade_command(config: NodeConfig, cluster: str) -> str:
     """Return the command that lowers the acting version to the release that this node has."""
-    return f"peerupgrade downgrade start {config.installed} {_target(config, cluster)}"
+    return f"peerupgrade downgrade start {config.installed} --wait {_target(config, cluster)}"
 
 
 def rollback_command(config: NodeConfig, cluster: str) -> str:
     """Return the command that takes the whole cluster back to the release that this node has."""
-    return f"peerupgrade rollback {config.installed} {_target(config, cluster)}"
+    return f"peerupgrade rollback {config.installed} --wait {_target(config, cluster)}"
 
 
 def _container_command(config: NodeConfig, cluster: str) -> str:
     """Return the command that admits this container. It is often run where no terminal can ask."""
-    return f"peerupgrade rollback {config.installed} --yes {_target(config, cluster)}"
+    return f"peerupgrade rollback {config.installed} --yes --wait {_target(config, cluster)}"
 
 
 def _target(config: NodeConfig, cluster: str) -> str:

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from peerupgrade.adapters.ports import Store
-from peerupgrade.core.data.open_jobs import OpenJobs
+from peerupgrade.core.data.open_jobs import OpenJobs, possible_backlogs
 from peerupgrade.core.data.readers import best_readers, orphaned_documents, restorable_formats
 from peerupgrade.core.data.rehearsal import Part, Rehearsal
 from peerupgrade.core.explain.refused_release import release_of_workers
@@ -21,14 +21,14 @@ from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.stored import Stored
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.back_conversions import PlannedBackConversion, plan_back_conversions
-from peerupgrade.core.planning.downgrade_plan import with_prospects
+from peerupgrade.core.planning.downgrade_plan import newer_jobs
 from peerupgrade.core.refusals import unverified_error
 from peerupgrade.errors import ConfigError, PeerUpgradeError, RefusedError, UnavailableError
 from peerupgrade.runtime.collections import types
 from peerupgrade.runtime.collections.formats import Formats
 from peerupgrade.runtime.collections.rehearsal import rehearse_part
 from peerupgrade.runtime.collections.remote_rehearsal import rehearse_on
-from peerupgrade.runtime.operators.job_counts import count_open_jobs
+from peerupgrade.runtime.operators.job_counts import read_backlog
 
 _SAMPLE = 1000  # documents of each collection
 
@@ -76,8 +76,14 @@ class SharedData:
         """Count the queued jobs that were sent under a newer version than `version`."""
         if not is_formed(snapshot):
             return []
-        counts = await count_open_jobs(self.store, snapshot, version)
-        return [with_prospects(one, snapshot, liveness) for one in counts]
+        if version >= snapshot.record.acting and not snapshot.record.downgrades:
+            return []  # nobody has behaved as a newer version
+        found = []
+        for name in possible_backlogs(snapshot):
+            count = await read_backlog(self.store, snapshot, name)
+            if jobs := newer_jobs(name, count, version, snapshot, liveness):
+                found.append(jobs)
+        return found
 
     async def endangered_jobs(self, snapshot: Snapshot, liveness: Liveness) -> list[OpenJobs]:
         """Count the queued jobs that are newer than a release whose workers may soon take them."""

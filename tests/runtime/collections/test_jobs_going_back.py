@@ -13,7 +13,8 @@ from peerupgrade.api.structs.base import NoParameters
 from peerupgrade.api.structs.requests import PlanDowngrade
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.raising.downgrade import RequestDowngrade
-from peerupgrade.integrations.backlog import VERSION, Backlog
+from peerupgrade.integrations.backlog import Backlog
+from peerupgrade.integrations.workers import announce_sender, announce_worker
 from peerupgrade.runtime.operators import job_counts
 from tests.runtime.collections.conftest import Cluster
 
@@ -94,8 +95,8 @@ async def test_the_command_warns_of_newer_jobs_and_waits_only_if_asked(shop):
     await shop.install("2.0", "2.0")
     await shop.backlog.add("1.0")
     jobs = [await shop.backlog.add("2.0") for _ in range(2)]
-    code, out, err = await shop.run("downgrade", "start", "1.0", "--wait", "--json")
-    assert (code, json.loads(out)["acting"], err.count("has 2 open jobs")) == (0, "1.0", 1)
+    code, out, err = await shop.run("downgrade", "start", "1.0", "--json")
+    assert (code, "downgrade" in json.loads(out), err.count("has 2 open jobs")) == (0, True, 1)
 
     waiting = await shop.begin("downgrade", "start", "1.0", "--wait-for-jobs")
     async with asyncio.timeout(60):
@@ -103,7 +104,7 @@ async def test_the_command_warns_of_newer_jobs_and_waits_only_if_asked(shop):
             await waiting.stderr.readuntil(count)
             assert waiting.returncode is None
             await shop.backlog.remove(job)
-        assert b"all nodes operate at 1.0" in (await waiting.communicate())[1]
+        assert b"is due any more" in (await waiting.communicate())[1]
     assert waiting.returncode == 0
 
 
@@ -200,22 +201,16 @@ async def with_invoices(shop):
     return made[0]
 
 
-async def test_open_jobs_finish_before_the_lower_version_can_harm_them(shop):
-    invoices = await with_invoices(shop)
-    early = await shop.backlog.add("2.0")
+async def test_the_advised_command_lowers_the_version_before_it_waits(shop):
+    await (await with_invoices(shop)).put("first", 1)
+    job = await shop.backlog.add("2.0")
     advice = (await shop.plan()).warnings[-1].partition("peerupgrade ")[2].partition(". ")[0]
-    assert advice == "downgrade start 1.0 --convert-back --wait-for-jobs"
+    assert advice == "downgrade start 1.0 --convert-back --wait"
     waiting = await shop.begin(*advice.split())
     async with asyncio.timeout(60):
-        assert b"fails if it writes to 'invoices'" in await waiting.stderr.readuntil(b"waiting: ")
-        late = await shop.backlog.add("2.0")  # it must not keep the version from falling
-        await shop.backlog.fail({**early, VERSION: "2.0"})  # a retry is still the same job
-        await invoices.put("first", 1)
-        await shop.backlog.remove(early)
-        told = await waiting.stderr.readuntil(b"waiting: the backlog")
-        assert b"warning: the backlog 'jobs' has 1 open job" in told
+        await waiting.stderr.readuntil(b"waiting: the backlog 'jobs' has 1 open job")
         assert shop.node.status().record.acting == V1
-        await shop.backlog.remove(late)
+        await shop.backlog.remove(job)
         assert b"does not know whether a job has succeeded" in (await waiting.communicate())[1]
     assert waiting.returncode == 0
 
@@ -223,16 +218,36 @@ async def test_open_jobs_finish_before_the_lower_version_can_harm_them(shop):
 async def test_nobody_waits_for_jobs_only_to_be_refused(shop):
     await (await with_invoices(shop)).put("first", 1)
     await shop.backlog.add("2.0")
-    code, _, err = await shop.run("downgrade", "start", "1.0", "--wait-for-jobs")
+    code, _, err = await shop.run("downgrade", "start", "1.0", "--wait")
     assert (code, "add --convert-back" in err) == (3, True)
 
 
-async def test_no_job_is_awaited_or_promised_without_a_newer_worker(shop):
-    await shop.install("2.0")
+@pytest.mark.parametrize("command", [("downgrade", "start"), ("rollback", "--yes")])
+async def test_no_job_is_awaited_or_promised_without_a_newer_worker(shop, command):
+    await shop.install("2.0", also=lambda node: announce_sender(node, shop.backlog))
     await shop.backlog.add("2.0")
-    await shop.go_back()
-    await shop.install("1.0")
-    assert "--wait-for-jobs" not in (await shop.plan()).warnings[-1]
+    assert "--wait" not in (await shop.plan()).warnings[-1]
+    if "rollback" in command:  # an operator has put the older release back by hand
+        await shop.nodes.pop("a").stop(leave=True)
     async with asyncio.timeout(60):
-        code, _, err = await shop.run("downgrade", "start", "1.0", "--wait-for-jobs")
-    assert (code, "no newer worker is left" in err) == (5, True)
+        code, _, err = await shop.run(*command, "1.0", "--wait")
+    assert (code, "the cluster acts at 1.0, but the backlog 'jobs' has 1 open" in err) == (5, True)
+
+
+async def test_due_jobs_stop_the_bake_time_until_a_worker_is_a_member(shop):
+    def register(node):
+        shop.backlog = Backlog(node)
+        announce_sender(node, shop.backlog)
+
+    async def is_named():
+        return any(code == "no_worker" for code, _ in await shop.blockers())
+
+    async def goes_on():
+        return not node.status().record.bake_watch.is_stopped
+
+    await shop.backlog.add("1.0")
+    await shop.stop("a")
+    node = await shop.start("a", "2.0", register, lowest_supported="1.0", bake_s=600)
+    await shop.until(is_named, within_s=30)
+    announce_worker(node, shop.backlog)
+    await shop.until(goes_on, within_s=30)
