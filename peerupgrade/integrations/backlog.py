@@ -69,6 +69,11 @@ class Backlog:
         self._downgrades_cleared = 0  # how many downgrades are known to have left no newer job
         self._queues: list[Callable[[], QueuedJobs]] = []
 
+    @property
+    def name(self) -> str:
+        """The name of the collection in which the jobs are recorded."""
+        return self._name
+
     def drain_before(self, version: str) -> None:
         """Keep the upgrade to `version` from completing until all older jobs are done.
 

@@ -15,7 +15,7 @@ from peerupgrade.runtime.node import Node, internals_of
 def announce_sender(node: Node, backlog: Backlog | None) -> None:
     """Announce that this process only sends jobs, until `announce_worker` is called."""
     if backlog is not None:
-        internals_of(node).application.intakes.setdefault(backlog._name, tuple)  # noqa: SLF001
+        internals_of(node).application.intakes.setdefault(backlog.name, tuple)
 
 
 def announce_worker(
@@ -25,4 +25,4 @@ def announce_worker(
 ) -> None:
     """Announce that this process takes jobs, from the queues that `read_queues` names."""
     if backlog is not None:
-        internals_of(node).application.intakes[backlog._name] = read_queues  # noqa: SLF001
+        internals_of(node).application.intakes[backlog.name] = read_queues

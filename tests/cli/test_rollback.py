@@ -185,7 +185,8 @@ def test_after_an_automatic_rollback_it_asks_for_a_version(run, node):
     code, _, err = run("rollback", "--yes")
     assert (code, node.asked) == (ExitCode.USAGE, [])
     assert "3.0 is gone already" in err
-    assert run(*err.partition("version: peerupgrade ")[2].split(), "--yes")[0] == ExitCode.OK
+    *advised, last = err.partition("version: peerupgrade ")[2].split()
+    assert (run(*advised, "--yes")[0], last) == (ExitCode.OK, "--wait")
     assert [one.version for one in node.asked] == [V("1.0")]
 
 

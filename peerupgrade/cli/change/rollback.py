@@ -126,8 +126,8 @@ async def rollback(
     if plan.repeats is not None and control.waits:
         goal = Goal(plan.repeats.id, plan.repeats.rollback, for_any_cause=True)
         message = f"the rollback to {version} has begun already"
-        code = await _finish(control, client, version, message, goal)
-        return code or await _wait_for_jobs(control, version, began_s)
+        ended = await _finish(control, client, version, message, goal)
+        return ended or await _wait_for_jobs(control, version, began_s)
     if plan.obstacles:
         code = await control.attach(client, plan.obstacles[0].rule, version, skip)
         if code is not None:
@@ -163,8 +163,8 @@ async def rollback(
     # A rollback keeps the id of its rollout, whereas a downgrade gets a new one.
     earlier = [rollout.id for rollout in (running, before.last_rollout) if rollout is not None]
     goal = Goal(requested.rollout_id, requested.rollout_id in earlier, for_any_cause=True)
-    code = await _finish(control, client, version, message, goal)
-    return code or await _wait_for_jobs(control, version, began_s)
+    ended = await _finish(control, client, version, message, goal)
+    return ended or await _wait_for_jobs(control, version, began_s)
 
 
 async def _wait_for_jobs(control: Control, version: str, began_s: float) -> int:
