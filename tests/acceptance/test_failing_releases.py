@@ -31,7 +31,9 @@ async def test_a_node_that_does_not_come_back_from_its_restart(walk, monkeypatch
     await rolls(walk, "--on-unhealthy", "all", b=program)
     await program.reached.wait()
     await walk.crash("b")
-    await walk.blocked("member_down", "b", "rollback 1.0, then install 1.0 on b by hand")
+    await walk.blocked(
+        "member_down", "b", "rollback 1.0 --wait, and meanwhile install 1.0 on b by hand"
+    )
     monkeypatch.setattr(outcome, "_STARTS_WITHIN_MS", 1000)
     code, shown, _ = await walk.agents.ask("a", "upgrade", "status", "--wait")
     assert code == 5

@@ -3,7 +3,14 @@
 import pytest
 
 from peerupgrade.core.model.holds import Freeze, Hold
-from peerupgrade.core.model.member import Crash, Health, HealthState, ProcessReport, StartupNeed
+from peerupgrade.core.model.member import (
+    Crash,
+    DueJobs,
+    Health,
+    HealthState,
+    ProcessReport,
+    StartupNeed,
+)
 from peerupgrade.core.model.migration_notes import NoteState
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.record import Downgrade, SchemaBake
@@ -18,6 +25,7 @@ from peerupgrade.core.raising.schema_bake import (
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from tests.core.builders import V, member, record, snapshot
 from tests.core.programs import before, begun, done, hook, note
+from tests.support.values import replace
 
 NEW = announcement("", "new")
 WAITING = {"steps": {NEW: ()}, "failure": SwitchObstacle.DUE_CONTRACTION.value}
@@ -168,3 +176,10 @@ def test_the_master_begins_an_entry_and_renews_it_three_times_while_it_is_valid(
     renewed, _ = decide(BAKING, 10_000)
     assert renewed.kind is DecisionKind.BAKE_WATCHED
     assert renewed.record.schema_bakes == (SchemaBake(NEW, 0, 10_000),)
+
+
+def test_the_time_stands_still_while_due_jobs_have_no_worker():
+    report = ProcessReport(unattended=(DueJobs("jobs", "mail", 1),))
+    state = snapshot(BAKING, replace(OWN, process=report), now_ms=2000)
+    assert "no member is a worker for 1 due job" in look(state).doubt.reason
+    assert due_schema_bakes(state, 2000) == (SchemaBake(NEW, 2000, 2000),)

@@ -340,7 +340,10 @@ def test_a_node_that_does_not_come_back_stops_the_rollout_and_the_advice_works(o
     assert [machine.version for machine in story.world.machines.values()].count(NEW) == 2
     assert not any("no action needed" in blocker.remedy for blocker in story.why())
     old = story.world.versions[OLD]
-    assert f"rollback {old}, then install {old} on {lost.name} by hand" in story.notified()
+    assert (
+        f"rollback {old} --wait, and meanwhile install {old} on {lost.name} by hand"
+        in story.notified()
+    )
     story.order(AbortRollout(OPERATOR, rollback=True))
     story.wait(MINUTE_S)
     assert f"; or install {old} on {lost.name} by hand" in story.notified()

@@ -150,3 +150,16 @@ def test_an_old_observer_withdraws_a_raise_that_nobody_else_can():
     platform.world.kill(master)
     assert platform.record.is_raising
     assert str(platform.start(0, 10.0, observes=True).node.membership.operating) == "1.0"
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_service_that_scales_to_zero_bakes_only_while_it_runs(is_killed):
+    platform = Platform()
+    new = platform.deploy()
+    platform.run(12.0)
+    (platform.world.kill if is_killed else platform.stop)(new)
+    platform.run(300.0)
+    platform.start(1, 15.0)
+    assert platform.acting == "1.0"
+    platform.run(15.0)
+    assert platform.acting == "1.1"

@@ -176,6 +176,8 @@ ROLL_OUT_FIX = run(Act.ROLL_OUT, A_WORKING_RELEASE).to("roll out a release that 
 DEPLOY_FIX = install(A_WORKING_RELEASE, words="deploy a working release everywhere")
 _PRONOUNS = {"them": "it", "they are": "it is", "their": "its"}
 _TAKE_SEVERAL = (Act.RETRY, Act.SKIP, Act.EXCLUDE)
+# Without --wait, these commands would succeed while newer jobs are still queued.
+_WAIT_FOR_JOBS = (Act.ROLLBACK, Act.DOWNGRADE)
 
 
 def in_words(ways: Iterable[Way]) -> str:
@@ -198,8 +200,7 @@ def _words(way: Way) -> str:
     text = way.words
     if not text:
         named = names if way.act in _TAKE_SEVERAL and len(names) <= NAMES_MAX else names[:1]
-        # Without that option, the command would succeed while newer jobs are still queued.
-        waits = ("--wait",) if way.act in (Act.ROLLBACK, Act.DOWNGRADE) else ()
+        waits = ("--wait",) if way.act in _WAIT_FOR_JOBS else ()
         text = " ".join(("peerupgrade", way.act, *named, *way.arguments, *waits))
         if others := names[len(named) :]:
             text += f", and likewise for {names_in_prose(others)}"
@@ -209,8 +210,11 @@ def _words(way: Way) -> str:
         text = text.replace("{nodes}", names_in_prose(names)).replace("{node}", names[0])
         for plural, singular in _PRONOUNS.items():
             text = text.replace(f"{{{plural}}}", singular if len(names) == 1 else plural)
-    for following in map(_words, way.then):
-        text += f", then{':' if following.startswith('peerupgrade ') else ''} {following}"
+    for step in way.then:
+        # A rollback waits for an installation by hand, so that cannot come after its end.
+        is_awaited = way.act in _WAIT_FOR_JOBS and step.act == Act.INSTALL
+        link, following = "and meanwhile" if is_awaited else "then", _words(step)
+        text += f", {link}{':' if following.startswith('peerupgrade ') else ''} {following}"
     return text
 
 
