@@ -27,11 +27,13 @@ from uuid import uuid4
 from arq import ArqRedis, Retry, func
 from arq.cron import CronJob
 from arq.jobs import Job
+from msgspec.structs import replace as replace_fields
 from redis.exceptions import RedisError
 
 from peerupgrade.errors import PeerUpgradeError, RefusedError, SuspendedError
-from peerupgrade.integrations.backlog import Backlog, guard_job, wait_to_begin_job
-from peerupgrade.integrations.job_records import VERSION
+from peerupgrade.integrations.arguments import RunningJob, running_job, version_to_keep
+from peerupgrade.integrations.backlog import Backlog, guard_job, records_of, wait_to_begin_job
+from peerupgrade.integrations.job_records import KEY, VERSION, new_key
 from peerupgrade.integrations.misfits import DELAY_S, Misfits, can_take
 from peerupgrade.integrations.redis_queues import discard_advice, is_discarded
 from peerupgrade.integrations.tested_versions import parameters, require
@@ -94,10 +96,19 @@ class NodeJobs:
         # The guard lasts until arq has the job. Otherwise the upgrade could settle in between, and
         # `Backlog.forget` would take the job for a dropped one.
         async with self._node.guard() as version:
-            headers = options[_HEADERS] = {VERSION: version}
+            kwargs = {name: value for name, value in options.items() if name[0] != "_"}  # not arq's
+            own_version = version_to_keep(function, (args, kwargs))
+            headers = options[_HEADERS] = {VERSION: version if own_version is None else own_version}
             if self._backlog is not None:
-                kept_s = _kept_s(redis, options)
-                headers |= await self._backlog.add(version, due_in_s=kept_s, job=job_id)
+                records, key = records_of(self._backlog), new_key(job_id)
+                due_in_s = _due_in_s(options)
+                kept_s = (
+                    _seconds(options.get("_expires")) or due_in_s + redis.expires_extra_ms / 1000
+                )
+                # The record lasts as long as arq keeps the job, which includes its retries.
+                lasting = records.opening(key, headers[VERSION], kept_s)
+                await records.add(replace_fields(lasting, due_in_ms=round(due_in_s * 1000)))
+                headers[KEY] = key
             job = None
             try:
                 job = await redis.enqueue_job(function, *args, **options)
@@ -133,7 +144,7 @@ class NodeJobs:
         Use this for functions that you pass to a worker directly, and not through a settings class.
         """
         jobs: list[Any] = [job if isinstance(job, CronJob) else func(job) for job in functions]
-        return [replace(job, coroutine=self._guard(job.coroutine)) for job in jobs]
+        return [replace(job, coroutine=self._guard(job.name, job.coroutine)) for job in jobs]
 
     def _divert_misfits(self, settings: Any) -> None:
         """Give the misfits (`misfits.py`) to a function that puts them back.
@@ -207,7 +218,9 @@ class NodeJobs:
             # Raising here would end the worker without stopping its node, so `_guard` raises later.
             context[_WORKER_STOPS] = True
 
-    def _guard(self, function: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    def _guard(
+        self, name: str, function: Callable[..., Awaitable[Any]]
+    ) -> Callable[..., Awaitable[Any]]:
         @functools.wraps(function)
         async def run(context: _Context, *args: Any, **options: Any) -> Any:
             announce_worker(self._node, self._backlog)  # `create_worker` does not call `_start`
@@ -220,6 +233,8 @@ class NodeJobs:
                 self._node, None, headers, name=f"job {function.__name__}"
             ) as version:
                 context[VERSION] = headers.get(VERSION, version)
+                call = functools.partial(function, context)
+                running_job.set(RunningJob(name, call, (args, options), context[VERSION]))
                 return await function(context, *args, **options)
 
         return run
@@ -279,15 +294,10 @@ def _seconds(duration: float | timedelta | None) -> float:
     return duration.total_seconds() if isinstance(duration, timedelta) else duration or 0.0
 
 
-def _kept_s(redis: ArqRedis, options: Mapping[str, Any]) -> float:
-    """Return how long arq keeps a job that is enqueued with these options, including retries."""
-    expires_s = _seconds(options.get("_expires"))
-    if expires_s:
-        return expires_s
-    due_in_s = _seconds(options.get("_defer_by"))
-    if options.get("_defer_until"):
-        due_in_s = options["_defer_until"].timestamp() - time.time()
-    return max(0.0, due_in_s) + redis.expires_extra_ms / 1000
+def _due_in_s(options: Mapping[str, Any]) -> float:
+    if until := options.get("_defer_until"):
+        return max(0.0, float(until.timestamp()) - time.time())
+    return max(0.0, _seconds(options.get("_defer_by")))
 
 
 def _one_after_the_other(hooks: list[_Hook | None]) -> _Hook:

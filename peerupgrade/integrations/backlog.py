@@ -293,18 +293,19 @@ def records_of(backlog: Backlog) -> JobRecords:
 
 
 async def headers_of_new_job(
-    node: Node, backlog: Backlog | None, *, due_in_s: float = 0.0
+    node: Node, backlog: Backlog | None, *, due_in_s: float = 0.0, version: str | None = None
 ) -> dict[str, str]:
     """Return the headers to send with a new job, and track the job in `backlog` if one is given.
 
-    The headers name the node's current version. The job may begin after `due_in_s` seconds.
-    Upgrades wait for tracked jobs of older versions.
+    The headers name `version`, or by default the node's current one. The job may begin after
+    `due_in_s` seconds. Upgrades wait for tracked jobs of older versions.
 
     Raises:
         SuspendedError: The node may not serve now.
         StaleVersionError, UnavailableError: The job could not be recorded in the store.
     """
-    async with node.guard() as version:
+    async with node.guard() as current:
+        version = current if version is None else version
         recorded = await backlog.add(version, due_in_s=due_in_s) if backlog is not None else {}
         return {VERSION: version, **recorded}
 

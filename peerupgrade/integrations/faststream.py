@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from copy import copy
 from functools import partial
 from inspect import getsource
@@ -18,6 +19,7 @@ from faststream.exceptions import AckMessage, HandlerException
 from faststream.message import AckStatus
 
 from peerupgrade.integrations.backlog import Backlog, QueuedJobs, guard_job, headers_of_new_job
+from peerupgrade.integrations.job_records import VERSION
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.integrations.workers import announce_sender, announce_worker
@@ -136,7 +138,8 @@ class _Middleware(BaseMiddleware):
     ) -> Any:
         result = None
         for single in _split(cmd) if self._backlog is not None else [cmd]:
-            headers = await headers_of_new_job(self._node, self._backlog)
+            kept = await self._version_to_keep(single)
+            headers = await headers_of_new_job(self._node, self._backlog, version=kept)
             single.headers = {**(single.headers or {}), **headers}
             try:
                 result = await call_next(single)
@@ -145,6 +148,16 @@ class _Middleware(BaseMiddleware):
                     await self._backlog.remove(headers)
                 raise
         return result
+
+    async def _version_to_keep(self, cmd: PublishCommand) -> str | None:
+        """Return the version of the message that is being handled, if `cmd` passes its body on."""
+        handled = self.context.get_local("message")
+        if handled is None or not handled.body or VERSION not in handled.headers:
+            return None
+        with suppress(Exception):  # the body may be neither readable nor comparable
+            if cmd.body == handled.body or cmd.body == await handled.decode():
+                return str(handled.headers[VERSION])
+        return None
 
 
 def _split(cmd: PublishCommand) -> list[PublishCommand]:

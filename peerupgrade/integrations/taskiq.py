@@ -28,6 +28,7 @@ from taskiq import (
     TaskiqScheduler,
 )
 
+from peerupgrade.integrations.arguments import RunningJob, running_job, version_to_keep
 from peerupgrade.integrations.backlog import (
     Backlog,
     QueuedJobs,
@@ -154,6 +155,12 @@ class NodeMiddleware(TaskiqMiddleware):
     async def pre_send(self, message: TaskiqMessage) -> TaskiqMessage:
         """Label a job with the version that its sender behaved as when the job was created."""
         delay_s = max(float(message.labels.get(label) or 0) for label in _DELAYS_S)
+        if (
+            VERSION not in message.labels
+            and (kept := version_to_keep(message.task_name, (message.args, message.kwargs)))
+            is not None
+        ):
+            message.labels[VERSION] = kept
         message.labels.update(await self._labels(message.labels, delay_s))
         return message
 
@@ -207,6 +214,12 @@ class NodeMiddleware(TaskiqMiddleware):
         """Mark the start of a job, so that it behaves as one version until it ends."""
         announce_worker(self._node, self._backlog)  # a program may run a receiver by itself
         stack, headers = AsyncExitStack(), dict(message.labels)
+        if VERSION in headers and (task := self.broker.find_task(message.task_name)):
+            # These are copies, because taskiq converts the arguments in place.
+            own = ([*message.args], {**message.kwargs})
+            running_job.set(
+                RunningJob(message.task_name, task.original_func, own, headers[VERSION])
+            )
         await stack.enter_async_context(
             guard_job(self._node, self._backlog, headers, name=f"job {message.task_name}")
         )

@@ -16,11 +16,13 @@ import json
 import os
 import signal
 from collections import Counter
+from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
 
 import pytest
 from celery import chain, signals
+from redis import Redis
 
 from peerupgrade.core.data.open_jobs import backlog_count
 from peerupgrade.core.messages.requests import CountJobs, Scan
@@ -164,9 +166,29 @@ class History:
     async def kill(self):
         name, child = self.workers.popitem()
         self.killed.add(name)
+        # On Redis, Celery loses a task if its worker dies between fetching and noting it.
+        for _ in range(50):
+            os.killpg(child.process.pid, signal.SIGSTOP)
+            await asyncio.sleep(0.1)
+            if await asyncio.to_thread(self._has_broker_all_jobs):
+                break
+            os.killpg(child.process.pid, signal.SIGCONT)
+            await asyncio.sleep(0.1)
         await child.end_all(grace_s=0)
         await self.send()
         await self.start_worker()
+
+    def _has_broker_all_jobs(self):
+        if not self.shop.broker.startswith("redis"):
+            return True
+        with Redis.from_url(self.shop.broker, decode_responses=True) as broker:
+            messages = " ".join([*broker.lrange("celery", 0, -1), *broker.hvals("unacked")])
+        return all(repr(name) in messages for name in self.open_jobs())
+
+    def _restore_unacknowledged(self):
+        """Do what a worker on Redis does only every 100 seconds."""
+        with self.app.connection(transport_options={"visibility_timeout": 5}) as connection:
+            connection.default_channel.qos.restore_visible(num=1000, interval=1)
 
     # --- the whole --------------------------------------------------------------------------------
 
@@ -186,13 +208,13 @@ class History:
         await self.finish_jobs()
 
     async def finish_jobs(self):
-        # On Redis, a worker looks for the tasks of a killed one at its start, and rarely later.
-        for _ in range(4):
-            for _ in range(100):
-                if not self.open_jobs():
-                    return
-                await asyncio.sleep(0.2)
-            await self.start_worker()
+        async def are_done():
+            if self.shop.broker.startswith("redis"):
+                await asyncio.to_thread(self._restore_unacknowledged)
+            return not self.open_jobs()
+
+        with suppress(TimeoutError):
+            await eventually(are_done, interval_s=1)
         assert self.open_jobs() == set()
 
     async def has_no_orphans(self):

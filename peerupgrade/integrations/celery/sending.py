@@ -12,14 +12,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from functools import partial
-from inspect import signature
 from typing import Any
 
 from celery import Celery
 
 from peerupgrade.errors import PeerUpgradeError
+from peerupgrade.integrations.arguments import are_passed_on
 from peerupgrade.integrations.celery.records import Records
 from peerupgrade.integrations.celery.runs import (
     OWN_HEADERS,
@@ -69,17 +69,9 @@ class _Message:
         return bool((self.fields.get(_NESTING) or 0) > (getattr(run.request, _NESTING, 0) or 0))
 
     def _has_same_arguments(self, run: Run) -> bool:
-        own_args, own_kwargs = run.request.args or (), run.request.kwargs or {}
-        # Without arguments there is no old form to keep, so such a loop holds no upgrade back.
-        if self.name != run.task.name or not (own_args or own_kwargs):
-            return False
-        with suppress(TypeError, ValueError):  # some values cannot be compared, such as arrays
-            bind = signature(run.task.run).bind
-            own, sent = bind(*own_args, **own_kwargs), bind(*self._args, **self._kwargs)
-            own.apply_defaults()
-            sent.apply_defaults()
-            return own.arguments == sent.arguments
-        return False
+        own = (run.request.args or (), run.request.kwargs or {})
+        sent = (self._args, self._kwargs)
+        return self.name == run.task.name and are_passed_on(run.task.run, own, sent)
 
 
 class Sending:

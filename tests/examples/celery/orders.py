@@ -19,7 +19,6 @@ from peerupgrade.integrations.job_records import KEY
 node = peerupgrade.Node(peerupgrade.Settings.from_env())
 app = Celery(broker=os.environ["BROKER"])
 app.conf.task_acks_late = True
-app.conf.broker_transport_options = {"visibility_timeout": 20}
 backlog = Backlog(node)
 add_node(app, node, backlog)
 
