@@ -14,23 +14,29 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Container
 from contextlib import AsyncExitStack, asynccontextmanager
+from contextvars import ContextVar
 from functools import partial
 from http import HTTPStatus
 from typing import Any, cast
 
 from aiohttp import hdrs, web
-from aiohttp.typedefs import Handler
+from aiohttp.typedefs import Handler, Middleware
 
 from peerupgrade.errors import SuspendedError
+from peerupgrade.integrations.outer_errors import HeldCount
+from peerupgrade.integrations.routes import unguarded_route
 from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.node import Node, internals_of
-from peerupgrade.runtime.program.answers import SERVER_ERROR, Answers
+from peerupgrade.runtime.program.answers import Answers
 from peerupgrade.runtime.program.guards import Operation
+from peerupgrade.runtime.program.named_counts import SERVER_ERROR
+from peerupgrade.runtime.program.work import Work
 from peerupgrade.tricks.aiohttp_cleanup import Cleanup
 from peerupgrade.tricks.stop_signals import ToldToStopError, until_stop_signal
 
 NODE = web.AppKey("peerupgrade", Node)
 _POLL_S = 0.01
+_held: ContextVar[HeldCount | None] = ContextVar("peerupgrade_held_count", default=None)
 
 
 def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()) -> None:
@@ -48,7 +54,8 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
             handler, and stops after every `on_cleanup` handler. If the application already has
             contexts, the `on_acting` callbacks are called before them, and again after them.
         unguarded: The paths of requests to pass through untouched, because they last long or must
-            always work. Give them without the prefix of an outer application.
+            always work. Give them without the prefix of an outer application. Their errors hold a
+            bake time, but their successes are no work.
     """
     internals = internals_of(node)
     cleanup = Cleanup(app)
@@ -87,14 +94,16 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
         # aiohttp ignores other upgrades than WebSockets, such as h2c, so those are plain requests.
         upgrade = request.headers.get(hdrs.UPGRADE)
         is_websocket = upgrade is not None and upgrade.strip().lower() == "websocket"
-        if is_websocket or (unguarded != () and is_unguarded(request)):
+        if is_websocket:
             return await handler(request)
+        if unguarded != () and is_unguarded(request):
+            return await _watched(internals.work, unguarded, request, handler)
         name, guards = f"{request.method} {request.path}", internals.process.lifetime.guards
         operation = guards.begin_if_steady(name)
         if operation is None:
             return await _guarded(node, name, request, handler)
         try:
-            return await _counted(internals.answers, operation, request, handler)
+            return await _counted(internals.answers, internals.work, operation, request, handler)
         finally:
             guards.end(operation)
 
@@ -102,6 +111,30 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
     app.cleanup_ctx.append(partial(_operate, node, follows_contexts=bool(app.cleanup_ctx)))
     app.cleanup_ctx.insert(0, run)
     app.on_shutdown.insert(0, lambda _: node.announce_shutdown())
+    _add_middlewares(app, internals.work, guard)
+
+
+def _add_middlewares(app: web.Application, work: Work, guard: Middleware) -> None:
+    """Add the guard last. If other middlewares run before it, count their errors, too."""
+
+    @web.middleware
+    async def count(request: web.Request, handler: Handler) -> web.StreamResponse:
+        held, has_failed = HeldCount(work, request.method, request.path), False
+        before = _held.set(held)
+        try:
+            response = await handler(request)
+            has_failed = getattr(response, "status", None) == SERVER_ERROR
+        except Exception as error:
+            status = error.status if isinstance(error, web.HTTPException) else SERVER_ERROR
+            has_failed = status == SERVER_ERROR and not request.writer.output_size
+            raise
+        finally:
+            _held.reset(before)
+            held.finish(has_failed=has_failed)
+        return response
+
+    if app.middlewares:
+        app.middlewares.insert(0, count)
     app.middlewares.append(guard)
 
 
@@ -155,7 +188,8 @@ async def _guarded(
             await stack.enter_async_context(guard := node.guard(name))
         except SuspendedError as error:
             raise _unavailable() from error
-        return await _counted(internals_of(node).answers, guard.operation, request, handler)
+        internals = internals_of(node)
+        return await _counted(internals.answers, internals.work, guard.operation, request, handler)
 
 
 def _unavailable() -> web.HTTPException:
@@ -163,7 +197,7 @@ def _unavailable() -> web.HTTPException:
 
 
 async def _counted(
-    answers: Answers, operation: Operation, request: web.Request, handler: Handler
+    answers: Answers, work: Work, operation: Operation, request: web.Request, handler: Handler
 ) -> web.StreamResponse:
     """Handle a request, and count its answer for the bake time.
 
@@ -194,6 +228,35 @@ async def _counted(
             answers.withdraw()
             raise _unavailable()
         answers.count(status)
+        if calls := work.sample(status):
+            counts, route = _held.get() or work, _template(request)
+            counts.count_request(request.method, route, request.path, status, calls=calls)
+
+
+async def _watched(
+    work: Work, unguarded: Container[str], request: web.Request, handler: Handler
+) -> web.StreamResponse:
+    """Pass an unguarded request on, and count its answer. A long one may end without any."""
+
+    def count(status: int) -> None:
+        route = unguarded_route(_template(request), request.path, unguarded)
+        counts = _held.get() or work
+        counts.count_request(request.method, route, request.path, status, is_work=False)
+
+    try:
+        response = await handler(request)
+    except Exception as error:
+        if not request.writer.output_size:  # otherwise the client may just have disconnected
+            count(error.status if isinstance(error, web.HTTPException) else SERVER_ERROR)
+        raise
+    count(getattr(response, "status", HTTPStatus.OK))
+    return response
+
+
+def _template(request: web.Request) -> str | None:
+    """Return the route of a request, such as "/orders/{id}"; None if it has matched none."""
+    resource = request.match_info.route.resource
+    return resource.canonical if resource is not None else None
 
 
 def _prefix(request: web.Request, app: web.Application) -> str:

@@ -32,6 +32,7 @@ from redis.exceptions import RedisError
 
 from peerupgrade.errors import PeerUpgradeError, RefusedError, SuspendedError
 from peerupgrade.integrations.arguments import RunningJob, running_job, version_to_keep
+from peerupgrade.integrations.attempts import Attempt
 from peerupgrade.integrations.backlog import Backlog, guard_job, records_of, wait_to_begin_job
 from peerupgrade.integrations.job_records import KEY, VERSION, new_key
 from peerupgrade.integrations.misfits import DELAY_S, Misfits, can_take
@@ -230,7 +231,7 @@ class NodeJobs:
                 await _return_try(context)
                 raise asyncio.CancelledError  # arq gives the job to another worker
             async with guard_job(
-                self._node, None, headers, name=f"job {function.__name__}"
+                self._node, None, headers, name=f"job {name}", judge=_judge
             ) as version:
                 context[VERSION] = headers.get(VERSION, version)
                 call = functools.partial(function, context)
@@ -288,6 +289,10 @@ async def _is_kept(redis: ArqRedis, job_id: str) -> bool:
     This checks the job's key, because `Job.status` would need the name of its queue.
     """
     return bool(await redis.exists(resolve_name(_JOB_PREFIX) + job_id))
+
+
+def _judge(error: BaseException | None) -> Attempt:
+    return Attempt.of_retry(error) if isinstance(error, Retry) else Attempt.of(error)
 
 
 def _seconds(duration: float | timedelta | None) -> float:

@@ -10,14 +10,18 @@ import asyncio
 import logging
 import sys
 from collections.abc import Awaitable, Callable, Container, MutableMapping
-from contextlib import AsyncExitStack, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from typing import Any, TypeAlias
 
 from peerupgrade.errors import PeerUpgradeError, SuspendedError, UnansweredGateError
+from peerupgrade.integrations.outer_errors import HELD, HeldCount
+from peerupgrade.integrations.routes import NO_WORK, unguarded_route
+from peerupgrade.runtime.internals import Internals
+from peerupgrade.runtime.life.guard import Guard
 from peerupgrade.runtime.life.reachable import running_reachable
 from peerupgrade.runtime.node import Node, internals_of
-from peerupgrade.runtime.program.answers import SERVER_ERROR
-from peerupgrade.runtime.program.guards import Operation
+from peerupgrade.runtime.program.named_counts import SERVER_ERROR
+from peerupgrade.tricks.starlette_stack import wrap_stack
 from peerupgrade.tricks.stop_signals import noticing_stop_signals
 
 Message: TypeAlias = MutableMapping[str, Any]
@@ -30,6 +34,7 @@ log = logging.getLogger("peerupgrade")
 
 _START_S = 10.0  # longest time that a request waits for the start of the node
 _RETRY_S, _EXIT_S = 5.0, 1.0
+_OK = 200
 
 
 class NodeMiddleware:
@@ -48,6 +53,7 @@ class NodeMiddleware:
         unguarded: The paths of requests to pass through untouched, because they last long, such as
             streams of events, or because they must always work, such as health checks. Give them as
             in the application's routes, without the prefix of a proxy or an outer application.
+            Their errors hold a bake time, but their successes are no work.
         stops_node: Whether to stop the node after the application even if it ran before, as after
             `start_in_thread`. uvicorn runs no exit handlers, so such a node otherwise stays a
             member until its lease ends.
@@ -70,56 +76,34 @@ class NodeMiddleware:
         self._starting: asyncio.Future[None] | None = None
         self._keeper: asyncio.Task[None] | None = None
 
-    async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
-        """Handle one ASGI connection, or the application's lifespan events."""
-        scope["peerupgrade"] = self._node
-        if scope["type"] == "lifespan":
-            self._has_lifespan = True
-            try:
-                lifespan = _Lifespan(self._node, receive, send, stops_node=self._stops_node)
-                await lifespan.run(self._app, scope)
-            finally:
-                self._has_lifespan = (
-                    False  # a test may send further requests without lifespan events
-                )
-            return
-        starting = None if self._has_lifespan else self._start()
-        if scope["type"] != "http" or (self._unguarded != () and self._is_unguarded(scope)):
-            await self._app(scope, receive, send)
-            return
-        if starting is not None and not starting.done():
-            await asyncio.wait([starting], timeout=_START_S)
-            # The node is admitted, so its guard would pass, but the database is not ready yet.
-            if self._internals.process.lifetime.is_preparing:
-                await _send_unavailable(send)
-                return
-        name, guards = f"{scope['method']} {scope['path']}", self._internals.process.lifetime.guards
-        operation = guards.begin_if_steady(name)
-        if operation is None:
-            await self._guarded(name, scope, receive, send)
-            return
-        try:
-            await self._counted(operation, scope, receive, send)
-        finally:
-            guards.end(operation)
-
-    async def _counted(
-        self, operation: Operation, scope: Message, receive: Receive, send: Send
-    ) -> None:
-        """Handle a request, and count its answer for the bake time.
+    async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:  # noqa: C901, PLR0915
+        """Handle one ASGI connection, or the application's lifespan events.
 
         If a gate had no answer, the status 503 replaces the error. Many frameworks turn an
         exception into the status 500 before it gets here, so the operation is asked instead.
         """
-        answers, status, has_answered = self._internals.answers, SERVER_ERROR, False
-        has_begun = is_replaced = False
+        # A usual request stays in this method, because each further coroutine costs it 1 % of time.
+        scope["peerupgrade"], internals = self._node, self._internals
+        is_usual = self._has_lifespan and scope["type"] == "http"
+        if not is_usual and await self._handle_unusual(scope, receive, send):
+            return
+        if self._unguarded != () and self._is_unguarded(scope):
+            await self._watched(scope, receive, send)
+            return
+        name, guards = f"{scope['method']} {scope['path']}", internals.process.lifetime.guards
+        guard, operation = None, guards.begin_if_steady(name)
+        if operation is None:
+            if (guard := await self._wait_for_guard(name, send)) is None:
+                return
+            operation = guard.operation
+        status, has_answered, is_replaced = 0, False, False  # 0 until the response has begun
 
         async def send_counted(message: Message) -> None:
-            nonlocal status, has_answered, has_begun, is_replaced
+            nonlocal status, has_answered, is_replaced
             if is_replaced:
                 return
             if message["type"] == "http.response.start":
-                status, has_begun = message["status"], True
+                status = message["status"]
                 if status == SERVER_ERROR and operation.lacks_answer:
                     is_replaced = True
                     await _send_unavailable(send)
@@ -128,24 +112,98 @@ class NodeMiddleware:
             # the first part of its body.
             elif not has_answered:
                 has_answered = True
-                answers.count(status)
+                if status == _OK and internals.work.to_skip:
+                    internals.work.to_skip -= 1
+                    internals.answers.count(status)
+                else:
+                    _count(internals, scope, status)
             await send(message)
 
-        answers.begin()
+        internals.answers.begin()
         try:
             await self._app(scope, receive, send_counted)
         except BaseException as error:  # a time limit in an outer middleware cancels the request
-            status = SERVER_ERROR
+            status, has_begun = SERVER_ERROR, bool(status)
             if isinstance(error, Exception) and operation.lacks_answer and not has_begun:
                 is_replaced = True
                 await _send_unavailable(send)
             if not (is_replaced and isinstance(error, UnansweredGateError)):
                 raise
         finally:
+            if guard is None:
+                guards.end(operation)
+            else:
+                guard.__exit__()
             if is_replaced:
-                answers.withdraw()
+                internals.answers.withdraw()
             elif not has_answered:
-                answers.count(status)
+                _count(internals, scope, status)
+
+    async def _handle_unusual(self, scope: Message, receive: Receive, send: Send) -> bool:
+        """Start the node if need be, and handle all but requests. Return False to pass one on."""
+        if scope["type"] == "lifespan":
+            self._has_lifespan = True
+            wrap_stack(scope.get("app"), type(self), self._outermost)
+            try:
+                lifespan = _Lifespan(self._node, receive, send, stops_node=self._stops_node)
+                await lifespan.run(self._app, scope)
+            finally:
+                self._has_lifespan = False  # a test may send further requests without such events
+            return True
+        starting = None if self._has_lifespan else self._start()
+        if scope["type"] != "http":
+            await self._app(scope, receive, send)
+            return True
+        if starting is not None and not starting.done() and not self._is_unguarded(scope):
+            await asyncio.wait([starting], timeout=_START_S)
+            # The node is admitted, so its guard would pass, but the database is not ready yet.
+            if self._internals.process.lifetime.is_preparing:
+                await _send_unavailable(send)
+                return True
+        return False
+
+    async def _watched(self, scope: Message, receive: Receive, send: Send) -> None:
+        """Pass an unguarded request on, and count its answer. A long one may end without any."""
+        method, path, has_answered = scope["method"], _route(scope), False
+
+        def count(status: int) -> None:
+            nonlocal has_answered
+            if not has_answered:
+                has_answered = True
+                route = unguarded_route(_template(scope), path, self._unguarded)
+                work = scope.get(HELD) or self._internals.work
+                work.count_request(method, route, path, status, is_work=False)
+
+        async def send_counted(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                count(message["status"])
+            await send(message)
+
+        try:
+            await self._app(scope, receive, send_counted)
+        except Exception:
+            count(SERVER_ERROR)
+            raise
+
+    async def _outermost(
+        self, stack: Application, scope: Message, receive: Receive, send: Send
+    ) -> None:
+        """Call all middlewares of the application, and count the errors of the outer ones, too."""
+        if scope["type"] != "http":
+            await stack(scope, receive, send)
+            return
+        held = scope[HELD] = HeldCount(self._internals.work, scope["method"], scope["path"])
+        has_failed = False
+
+        async def send_noted(message: Message) -> None:
+            nonlocal has_failed
+            has_failed |= message.get("status") == SERVER_ERROR
+            await send(message)
+
+        try:
+            await stack(scope, receive, send_noted)
+        finally:
+            held.finish(has_failed=has_failed)
 
     def _is_unguarded(self, scope: Message) -> bool:
         return scope["path"] in self._unguarded or _route(scope) in self._unguarded
@@ -197,21 +255,46 @@ class NodeMiddleware:
             starting.cancel()
             await self._node.stop()
 
-    async def _guarded(self, name: str, scope: Message, receive: Receive, send: Send) -> None:
-        """The slow path of a request, for a node that is not serving normally."""
-        async with AsyncExitStack() as stack:
-            try:
-                await stack.enter_async_context(guard := self._node.guard(name))
-            except SuspendedError:
-                await _send_unavailable(send)
-            else:
-                await self._counted(guard.operation, scope, receive, send)
+    async def _wait_for_guard(self, name: str, send: Send) -> Guard | None:
+        """Enter a guard although the node is not serving normally, or reply 503 and return None."""
+        guard = self._node.guard(name)
+        try:
+            await guard.__aenter__()
+        except SuspendedError:
+            await _send_unavailable(send)
+            return None
+        return guard
 
 
 def _route(scope: Message) -> str:
     """Return the path of a request without the prefix under which the application is mounted."""
     path, prefix = str(scope["path"]), str(scope.get("root_path") or "").rstrip("/")
     return path[len(prefix) :] if path.startswith(f"{prefix}/") else path
+
+
+def _count(internals: Internals, scope: Message, status: int) -> None:
+    """Count the answer to a guarded request, in the total and under its route."""
+    status = status or SERVER_ERROR  # the application has sent no response
+    internals.answers.count(status)
+    if calls := internals.work.sample(status):
+        work, route, is_work = (
+            scope.get(HELD) or internals.work,
+            _template(scope),
+            NO_WORK not in scope,
+        )
+        work.count_request(
+            scope["method"], route, scope["path"], status, is_work=is_work, calls=calls
+        )
+
+
+def _template(scope: Message) -> str | None:
+    """Return the route that the framework has chosen, such as "/orders/{id}"; None if unknown."""
+    if (route := scope.get("route")) is None:
+        return scope.get("path_template")  # Litestar
+    # Since FastAPI keeps included routers apart, only this context has their prefix.
+    if "fastapi" in scope and (context := scope["fastapi"].get("effective_route_context")):
+        return getattr(context, "path", None) or getattr(route, "path", None)
+    return getattr(route, "path", None)
 
 
 async def _send_unavailable(send: Send) -> None:

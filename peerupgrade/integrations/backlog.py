@@ -35,6 +35,7 @@ from peerupgrade.core.data.open_jobs import (
 )
 from peerupgrade.core.model.hooks import BACKLOG_WAIT
 from peerupgrade.errors import DataError
+from peerupgrade.integrations.attempts import Attempt, count_attempt
 from peerupgrade.integrations.job_records import KEY, VERSION, JobRecords, new_key
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
@@ -332,6 +333,7 @@ async def guard_job(
     *,
     name: str = "a job",
     is_done: Callable[[Exception | None], bool] = lambda error: error is None,
+    judge: Callable[[BaseException | None], Attempt] = Attempt.of,
 ) -> AsyncIterator[str]:
     """Run a received job at one version, once the node may serve, and record the job's end.
 
@@ -341,9 +343,11 @@ async def guard_job(
         node: The worker's node.
         backlog: The tracker of unfinished jobs in which this job is recorded, if any.
         headers: The headers of the job, or of each job of a batch.
-        name: The name of the job that operators see.
+        name: The name of the job that operators see. The bake time counts failures by this name, so
+            it should name the kind of job, and have no id.
         is_done: Tells whether a job that ended with this error (None on success) will not be
             delivered again.
+        judge: Tells how a job that ended with this error counts for the bake time.
 
     Raises:
         SuspendedError: The node stops, so another worker must do the job.
@@ -361,7 +365,12 @@ async def guard_job(
 
         try:
             yield version
-        except Exception as error:
-            await end(error)
+        except GeneratorExit:  # the job was abandoned, which says nothing about it
             raise
+        except BaseException as error:
+            count_attempt(node, name, judge(error))
+            if isinstance(error, Exception):
+                await end(error)
+            raise
+        count_attempt(node, name, judge(None))
         await end(None)

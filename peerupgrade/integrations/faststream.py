@@ -15,9 +15,10 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any
 
 from faststream import AckPolicy, BaseMiddleware, ContextRepo, PublishCommand, StreamMessage
-from faststream.exceptions import AckMessage, HandlerException
+from faststream.exceptions import AckMessage, HandlerException, IgnoredException
 from faststream.message import AckStatus
 
+from peerupgrade.integrations.attempts import Attempt
 from peerupgrade.integrations.backlog import Backlog, QueuedJobs, guard_job, headers_of_new_job
 from peerupgrade.integrations.job_records import VERSION
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
@@ -116,7 +117,12 @@ class _Middleware(BaseMiddleware):
         announce_worker(self._node, self._backlog)
         headers = msg.batch_headers or msg.headers
         is_done = partial(self._is_done, msg)
-        async with guard_job(self._node, self._backlog, headers, is_done=is_done):
+        # A message's own channel or topic may have an id in it, so the handler gives the name.
+        specification = getattr(self.context.get(_SUBSCRIBER), "specification", None)
+        name, judge = f"job {getattr(specification, 'call_name', '')}".strip(), partial(_judge, msg)
+        async with guard_job(
+            self._node, self._backlog, headers, name=name, is_done=is_done, judge=judge
+        ):
             return await call_next(msg)
 
     def _is_done(self, msg: StreamMessage[Any], error: Exception | None) -> bool:
@@ -158,6 +164,16 @@ class _Middleware(BaseMiddleware):
             if cmd.body == handled.body or cmd.body == await handled.decode():
                 return str(handled.headers[VERSION])
         return None
+
+
+def _judge(msg: StreamMessage[Any], error: BaseException | None) -> Attempt:
+    """Tell how a message counts for the bake time, if its handler has ended with this error."""
+    if isinstance(error, AckMessage):
+        return Attempt.SUCCEEDED
+    if isinstance(error, IgnoredException):
+        return Attempt.of_retry(error)
+    is_refused = error is None and msg.committed not in (None, AckStatus.ACKED)
+    return Attempt.POSTPONED if is_refused else Attempt.of(error)
 
 
 def _split(cmd: PublishCommand) -> list[PublishCommand]:

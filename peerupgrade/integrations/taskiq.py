@@ -27,8 +27,10 @@ from taskiq import (
     TaskiqResult,
     TaskiqScheduler,
 )
+from taskiq.exceptions import NoResultError
 
 from peerupgrade.integrations.arguments import RunningJob, running_job, version_to_keep
+from peerupgrade.integrations.attempts import Attempt
 from peerupgrade.integrations.backlog import (
     Backlog,
     QueuedJobs,
@@ -80,6 +82,7 @@ class NodeMiddleware(TaskiqMiddleware):
         # The guards of the running jobs, by their asyncio task. If taskiq drops a task, its guards
         # end with it.
         self._guards: WeakKeyDictionary[Any, list[_Guard]] = WeakKeyDictionary()
+        self._attempts: WeakKeyDictionary[Any, Attempt] = WeakKeyDictionary()  # that have raised
         self.sources: Sequence[ScheduleSource] = ()  # of the broker's scheduler
         self._forgetting: asyncio.Task[None] | None = None
 
@@ -220,11 +223,23 @@ class NodeMiddleware(TaskiqMiddleware):
             running_job.set(
                 RunningJob(message.task_name, task.original_func, own, headers[VERSION])
             )
+        name = f"job {message.task_name}"
         await stack.enter_async_context(
-            guard_job(self._node, self._backlog, headers, name=f"job {message.task_name}")
+            guard_job(self._node, self._backlog, headers, name=name, judge=self._judge)
         )
         self._guards.setdefault(asyncio.current_task(), []).append((stack, headers))
         return message
+
+    async def on_error(
+        self, message: TaskiqMessage, result: TaskiqResult[Any], exception: BaseException
+    ) -> None:
+        """Note the error of a job, because a middleware that retries it replaces the result."""
+        judge = Attempt.of_retry if isinstance(exception, NoResultError) else Attempt.of
+        self._attempts[asyncio.current_task()] = judge(exception)
+
+    def _judge(self, _error: BaseException | None) -> Attempt:
+        """Tell how a job has ended. taskiq catches its error, so that never reaches the guard."""
+        return self._attempts.pop(asyncio.current_task(), Attempt.SUCCEEDED)
 
     async def post_execute(self, message: TaskiqMessage, result: TaskiqResult[Any]) -> None:
         """End the guard of a job, and stop tracking the job unless it was queued again."""

@@ -39,7 +39,7 @@ class Internals:
         self.role = declared.role
         self.before_join = declared.before_join
         self.after_input = declared.after_input
-        self.answers = declared.answers
+        self.answers, self.work = declared.answers, declared.work
         self.process = process
         self.data_access = data_access(declared, process)
         self._declared = declared

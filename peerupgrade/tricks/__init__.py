@@ -19,6 +19,8 @@ In this folder:
   process, to explain a blocked loop and to judge a process. Each needs a public way in Python.
 - `tricks/aiohttp_cleanup.py` changes the class of one application's `on_cleanup`, so that the node
   stops last. It can go when aiohttp has a signal after that one.
+- `tricks/starlette_stack.py` wraps the middlewares of one application, so that the bake time sees
+  their errors. It can go when a middleware can ask to be the outermost one.
 - `tricks/taskiq_hooks.py` wraps methods of taskiq, so that upgrades wait for the right jobs. It can
   go when taskiq tells middlewares of schedules, of failed sends and of unknown jobs.
 - `tricks/alembic_hooks.py` wraps two methods of Alembic's classes, so that `alembic upgrade` leaves

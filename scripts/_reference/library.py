@@ -29,6 +29,7 @@ IMPORTED = {
     ),
     "peerupgrade.integrations.aiohttp": ("add_node",),
     "peerupgrade.integrations.asgi": ("NodeMiddleware",),
+    "peerupgrade.integrations.wsgi": ("NodeMiddleware",),
     "peerupgrade.integrations.django": ("node_middleware", "migrate_after_deploy", "with_database"),
     "peerupgrade.integrations.prefork": ("worker_settings",),
     "peerupgrade.integrations.backlog": ("Backlog",),

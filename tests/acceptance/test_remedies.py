@@ -568,9 +568,9 @@ async def test_bake_time(walk):
 @walks("requests_fail")
 async def test_requests_fail(walk):
     await walk.form("a", bake_s=3600.0)
-    for _ in range(10):
-        internals_of(walk.nodes["a"]).answers.count(500)
     walk.nodes["a"].installed_changed("2.0")
+    for _ in range(10):
+        internals_of(walk.nodes["a"]).work.count_job("task charge", 500)
     await walk.obey("requests_fail", command="bake end")
     await walk.data_is("2.0")
 

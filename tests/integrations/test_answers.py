@@ -63,20 +63,20 @@ async def test_only_a_majority_of_server_errors_counts(cluster, path, share, pas
 
 
 @pytest.mark.parametrize("remedy", ["recovery", "bake end"])
-async def test_errors_are_not_forgotten_when_the_clients_give_up(cluster, remedy):
-    node = await deployed(cluster)
+async def test_errors_last_for_a_bake_time_when_the_clients_give_up(cluster, remedy):
+    node = await deployed(cluster, bake_s=800)
     for _ in range(12):
         await ask(node, "/500")
         await cluster.advance(seconds=5)
     await cluster.advance(minutes=10)
     (blocker,) = (await node.operations.report()).blockers
-    assert "12 of 12 requests have failed on new" in blocker.evidence
+    assert "has failed 12 of 12 times on new" in blocker.evidence
     if remedy == "bake end":
         await node.operations.run_command(EndBake("ann"))
     else:
         for _ in range(12):
             await ask(node, "/200")
-        await cluster.advance(seconds=195)
+        await cluster.advance(seconds=795)
         assert not node.is_active("2.0")
     await node.wait_settled("2.0", timeout_s=15)
 

@@ -471,12 +471,13 @@ async def test_a_sender_that_blocks_the_loop_of_its_node_records_its_task_afterw
     ("how", "counts"),
     [
         *((how, True) for how in ("error", "death", "time limit", "unknown", "retries and error")),
+        ("retry for error", True),
         *((how, False) for how in ("ignore", "expected", "retries")),
     ],
 )
 async def test_failed_tasks_restart_the_bake_time(shop, how, counts):
     old = await shop.sender("1")
-    await shop.worker(bake_s=2)
+    await shop.worker(bake_s=60 if counts else 2)  # failures expire after that time
     if "retries" in how:
         await send(old, "repeat", "retried")
         await shop.seen("retried 12")
@@ -485,7 +486,9 @@ async def test_failed_tasks_restart_the_bake_time(shop, how, counts):
         options = {"time_limit": 0.5} if how == "time limit" else {}
         for number in range(6):
             await send(old, name, number, how.removeprefix("retries and "), **options)
-        await until_recorded(old.node, ["1"] * ("retries" in how))
+        await until_recorded(
+            old.node, ["1"] * (6 if how == "retry for error" else "retries" in how)
+        )
     await asyncio.to_thread(old.node.stop_thread)
     new = await shop.member("2")
 

@@ -128,12 +128,12 @@ async def test_a_short_bake_time_does_not_end_while_the_release_is_not_ready(clu
 
 
 async def test_the_errors_of_a_warm_up_that_never_ends_count_without_further_requests(cluster):
-    node = await deployed(cluster)
+    node = await deployed(cluster, bake_s=900)
     await cluster.advance(seconds=15)
     await answer(cluster, node, 503, 12)
     await cluster.advance(minutes=10)
     (blocker,) = (await node.operations.report()).blockers
-    assert "12 of 12 requests have failed" in blocker.evidence
+    assert "has failed 12 of 12 times" in blocker.evidence
 
 
 @pytest.mark.parametrize(("relapses", "failed"), [(False, 0), (True, 10)])

@@ -24,6 +24,7 @@ from peerupgrade.core.messages.requests import ReleaseHold, SetHold
 from peerupgrade.core.model.member import ProcessReport
 from peerupgrade.core.model.schemes import parse_changes
 from peerupgrade.core.model.snapshot import is_formed
+from peerupgrade.core.model.work import Tally, WorkReport
 from peerupgrade.core.raising.contractions import contraction_limits
 from peerupgrade.core.raising.schema_bake import announcement
 from peerupgrade.core.rollout.bake_end import EndBake
@@ -45,7 +46,8 @@ class ContainerBehaviour(Enum):
     `STEADY` containers keep running, and `RECYCLED` ones are stopped gracefully and replaced.
     `TERMINATED` containers end abruptly, but have announced that they may. `KILLED` ones end
     without warning. With `FAILED_STARTUP` they never finish their startup, and with `ONLY_ERRORS`
-    they fail every request.
+    they fail every request. With `ONE_BAD_ROUTE` a route fails that has worked before, and `IDLE`
+    containers get no request. Another route fails with every release.
     """
 
     STEADY = auto()
@@ -54,6 +56,8 @@ class ContainerBehaviour(Enum):
     KILLED = auto()
     FAILED_STARTUP = auto()
     ONLY_ERRORS = auto()
+    ONE_BAD_ROUTE = auto()
+    IDLE = auto()
 
     @property
     def is_good(self) -> bool:
@@ -62,6 +66,15 @@ class ContainerBehaviour(Enum):
             ContainerBehaviour.STEADY,
             ContainerBehaviour.RECYCLED,
             ContainerBehaviour.TERMINATED,
+        )
+
+    @property
+    def can_be_overruled(self) -> bool:
+        """True if the containers keep running, and only their work speaks against the release."""
+        return self in (
+            ContainerBehaviour.ONLY_ERRORS,
+            ContainerBehaviour.ONE_BAD_ROUTE,
+            ContainerBehaviour.IDLE,
         )
 
 
@@ -118,6 +131,7 @@ class Deploys:
         self._contracted = self._proven.contractions
         # The earliest time at which the deployed release may pass its bake time.
         self._may_pass_at_s = inf
+        self._has_proven_worked = False
 
     def play(self) -> None:
         """Raise `ViolationError` if a verdict is wrong, or the previous release cannot return."""
@@ -126,9 +140,15 @@ class Deploys:
         for number in range(_DEPLOYS):
             if release == self._proven or self._rng.choice((False, True)):
                 release = self._next_release(f"change-{number}")
-            self._deploy(release, self._rng.choice(list(ContainerBehaviour)))
+            behaviours = list(ContainerBehaviour)
+            if not self._has_proven_worked:  # then nothing waits for work
+                behaviours.remove(ContainerBehaviour.IDLE)
+            self._deploy(release, self._rng.choice(behaviours))
             if self._judge():
                 self._proven = release
+                # The next release is judged against this one, so its faults are fixed first.
+                if not self._behaviour.is_good or not self._has_proven_worked:
+                    self._deploy_proven()
             else:
                 self._deploy_proven()
 
@@ -150,7 +170,7 @@ class Deploys:
             return False
         rng.choice((lambda: None, self._outage, self._hold))()
         # An operator may end the bake time by hand, and the release then passes despite its errors.
-        if self._behaviour is ContainerBehaviour.ONLY_ERRORS and rng.choice((False, True)):
+        if self._behaviour.can_be_overruled and rng.choice((False, True)):
             self._may_pass_at_s = 0.0
             self._run(_BAKE_S, lambda: world.command(EndBake("operator")))
         elif not self._behaviour.is_good:
@@ -179,6 +199,7 @@ class Deploys:
         """Deploy the last release that has passed, and check that it serves."""
         self._deploy(self._proven, ContainerBehaviour.STEADY)
         self._run(self._rng.uniform(0.6, 1.0) * _BAKE_S)
+        self._has_proven_worked = self._proven.has_node
         for machine in self._containers:
             if machine.node is None or machine.node.membership.operating is None:
                 raise ViolationError(f"S51: the previous release does not serve on {machine.name}")
@@ -211,9 +232,28 @@ class Deploys:
             world.feed_later(machine, 2.0, inputs.ProcessSeen(ProcessReport(9, 9)))
         elif behaviour is ContainerBehaviour.TERMINATED:
             world.feed(machine, inputs.ProcessSeen(ProcessReport(may_vanish=True)))
+        if is_web and behaviour is not ContainerBehaviour.ONLY_ERRORS:
+            report = ProcessReport(
+                may_vanish=behaviour is ContainerBehaviour.TERMINATED, work=self._work(behaviour)
+            )
+            world.feed_later(machine, 2.0, inputs.ProcessSeen(report))
+        elif not is_web:
+            world.feed(machine, inputs.ProcessSeen(ProcessReport(work=WorkReport())))
         if is_web:
             self._replaced_at_s = world.agenda.now_s + self._rng.uniform(*_LIFETIME_S)
         return machine
+
+    def _work(self, behaviour: ContainerBehaviour) -> WorkReport:
+        """Return what a web container reports about its requests."""
+        if behaviour is ContainerBehaviour.IDLE:
+            return WorkReport()
+        scheme = parse_changes(",".join(self.world.release.changes))
+        tallies = [Tally("GET /always", failed=9)] if self._proven.has_node else []
+        if behaviour is ContainerBehaviour.ONE_BAD_ROUTE:
+            tallies.append(Tally("GET /new", failed=9))
+        else:
+            tallies.append(Tally("GET /new", succeeded=9))
+        return WorkReport(scheme.parse(scheme.ends[1]), tuple(tallies))
 
     def _replace_web(self) -> None:
         world, web = self.world, self._containers[0]
@@ -236,10 +276,8 @@ class Deploys:
         end_s = agenda.now_s + duration_s
         while agenda.now_s < end_s and not until():
             self.world.run_for(_POLL_S)
-            is_lasting = self._behaviour in (
-                ContainerBehaviour.STEADY,
-                ContainerBehaviour.ONLY_ERRORS,
-            )
+            is_steady = self._behaviour is ContainerBehaviour.STEADY
+            is_lasting = is_steady or self._behaviour.can_be_overruled
             if not is_lasting and agenda.now_s >= self._replaced_at_s:
                 self._replace_web()
             self._run_due_contraction()

@@ -39,7 +39,7 @@ from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.raising.undisturbed import blamed_members, failing_requests
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import rollout_reasons as reasons
-from peerupgrade.core.reasons.cluster_reasons import requests_fail
+from peerupgrade.core.reasons.cluster_reasons import requests_fail, work_awaited
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.member_reasons import expected_back
 from peerupgrade.core.rollout.budget import (
@@ -72,7 +72,12 @@ from peerupgrade.core.rollout.preparation import (
     waits_for_release,
 )
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
-from peerupgrade.core.rollout.timing import may_begin_at_ms, running_bake, soaks_until_ms
+from peerupgrade.core.rollout.timing import (
+    may_begin_at_ms,
+    running_bake,
+    soaks_until_ms,
+    work_awaited_by_rollout,
+)
 from peerupgrade.core.rollout.turns import (
     drain_waits,
     is_lost_in_restart,
@@ -116,8 +121,11 @@ def rollout_blockers(
         bake = None if left else running_bake(snapshot)
         if bake is not None and (failing := failing_requests(snapshot, rollout.skipped_set)):
             yield requests_fail(record, rollout.version, failing)
-        elif bake is not None and bake != expected_bake(snapshot) and now_ms < bake.ends_at_ms:
-            yield reasons.baking(rollout, bake.ends_at_ms, now_ms)  # else `bake_time` explains it
+        elif bake is not None and bake != expected_bake(snapshot):  # else `bake_time` explains it
+            if now_ms < bake.ends_at_ms:
+                yield reasons.baking(rollout, bake.ends_at_ms, now_ms)
+            elif work := work_awaited_by_rollout(snapshot):
+                yield work_awaited(bake, work, now_ms)
         until_ms = probation_ends_at_ms(record)
         if record.probation is not None and until_ms:
             yield reasons.on_probation(record.probation, until_ms, now_ms)

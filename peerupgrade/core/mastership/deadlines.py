@@ -42,6 +42,7 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
         moments += [hold.until_ms for hold in holds_of(record)]
         moments += bake_deadlines_ms(snapshot, record, since_ms)
         moments += [note.awaited_until_ms for note in record.vanished]
+        moments += [note.until_ms for note in record.work.departed]
         moments += [freeze.ends_at_ms for freeze in record.freezes]
     if is_formed(snapshot):
         moments += schema_deadlines_ms(snapshot)

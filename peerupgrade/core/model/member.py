@@ -16,6 +16,7 @@ from peerupgrade.core.model.notes import SwitchObstacle, is_samples_note, read_f
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.sources import Source
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.work import WorkReport
 
 # How long a raise waits for a node that was stopped with the old release. A reboot takes less.
 EXPECTED_BACK_MS = 300_000
@@ -172,6 +173,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         put_back: The queued jobs that its release cannot run. Only screens read them.
         intakes: Which jobs it takes, for each backlog whose integration can tell.
         unattended: The due jobs that no member takes. Only a master reports them (R99).
+        work: Its requests and jobs by name. An agent and a node of release 0.6.0 report None.
     """
 
     failed: int = 0
@@ -190,6 +192,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     put_back: Annotated[tuple[PutBackJobs, ...], ANY] = ()
     intakes: Annotated[tuple[Intake, ...], ANY] = ()
     unattended: Annotated[tuple[DueJobs, ...], ANY] = ()
+    work: Annotated[WorkReport | None, ANY] = None
 
 
 NOTHING_SEEN = ProcessReport()

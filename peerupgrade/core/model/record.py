@@ -23,6 +23,7 @@ from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.work import NO_NOTES, WorkNotes
 
 EPOCHS_BEGIN_MS = 1_700_000_000_000  # before the first cluster was created
 
@@ -278,6 +279,8 @@ class ClusterRecord(Struct, frozen=True):
     vanished: Annotated[tuple[VanishedMember, ...], ANY] = ()
     # A master that ignores this note only counts all time for a bake time (R99).
     bake_watch: Annotated[BakeWatch | None, ANY] = None
+    # A master that ignores these notes judges a bake time only by the totals of each process (R69).
+    work: Annotated[WorkNotes, ANY] = NO_NOTES
 
     @property
     def open_notes(self) -> list[MigrationNote]:

@@ -15,12 +15,14 @@ from statistics import fmean
 from msgspec import Struct
 
 from peerupgrade.core.data.readers import unreadable_by_release
+from peerupgrade.core.model.groups import names_where
 from peerupgrade.core.model.holders import holds_of, is_of_abort
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import has_formed
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.service import fails_requests
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning import capacity, migrations
@@ -37,7 +39,7 @@ from peerupgrade.core.planning.risks import (
     platform_warnings,
     rejection_warnings,
 )
-from peerupgrade.core.raising.undisturbed import failing_requests
+from peerupgrade.core.raising.undisturbed import failed_totals
 from peerupgrade.core.reasons.cluster_reasons import hold
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.data_reasons import format_missing
@@ -173,7 +175,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
         blockers=found,
         ok=ok,
         warnings=(
-            *filter(None, [failing_requests(snapshot)]),
+            *filter(None, [failed_totals(snapshot, names_where(snapshot, fails_requests))]),
             *condition_warnings(nodes),
             *install_warnings([node.member for node in order], version),
             *capacity.capacity_warnings(nodes, groups, budget),

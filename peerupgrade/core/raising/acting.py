@@ -95,6 +95,7 @@ from peerupgrade.core.raising.probation import (
 from peerupgrade.core.raising.repartition import close_writes, may_close_writes, open_layout
 from peerupgrade.core.raising.schema_bake import due_schema_bakes
 from peerupgrade.core.raising.startups import has_startup_succeeded, pause_at_raise
+from peerupgrade.core.raising.work_notes import due_work_notes
 
 
 class DecisionKind(Described):
@@ -114,6 +115,10 @@ class DecisionKind(Described):
     BAKE_WATCHED = "bake watched", "The master has noted whether a bake time is running."
     BAKED = "baked", "The bake time is over; the version or the level will rise."
     BAKE_VOID = "bake void", "An older release has joined, or a program does not work."
+    WORK_NOTED = (
+        "work noted",
+        "A release has done work, or a route or task has failed or recovered.",
+    )
     AWAITING = "awaiting", "The raise waits for stopped nodes that are expected back."
     AWAITED = "awaited", "No stopped node is expected back any longer."
     FLOOR = "floor", "Older nodes are no longer admitted, because the acting version will rise."
@@ -274,6 +279,7 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
         or _raise_level(snapshot, record)
         or _track_awaited(snapshot, record, now_ms)
         or _track_retried(snapshot, knowledge)
+        or _track_work(snapshot, now_ms)
     )
 
 
@@ -456,6 +462,13 @@ def _track_retried(snapshot: FormedSnapshot, knowledge: MasterKnowledge) -> Deci
         if collection.target and collection.left and not converter_blockers(snapshot, collection):
             return None
     return Decision(DecisionKind.RETRIED, replace(record, retried_revision=0), is_routine=True)
+
+
+def _track_work(snapshot: FormedSnapshot, now_ms: int) -> Decision | None:
+    notes = due_work_notes(snapshot, now_ms)
+    if notes == snapshot.record.work:
+        return None
+    return Decision(DecisionKind.WORK_NOTED, replace(snapshot.record, work=notes), is_routine=True)
 
 
 def _track_upgrade(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decision | None:

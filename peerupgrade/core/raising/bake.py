@@ -9,7 +9,7 @@ change of master, and the replacement of all members. The bake time
     is void      when an older release joins, or the store may have lost a member
     stands still while no member runs, or jobs have no worker; `bake_clock` has that rule
     starts over  when the release is disturbed; `undisturbed` has that rule
-    is over      after its time, or by an operator's command
+    is over      after its time, once the release has done some `work`; or by an operator's command
 
 Members that join or leave with the same or a newer release do not affect the bake time. Otherwise a
 service that is scaled or deployed every few minutes would never finish an upgrade.
@@ -51,11 +51,13 @@ from peerupgrade.core.raising.undisturbed import (
     unhealthy_programs,
     unready_members,
 )
+from peerupgrade.core.raising.work import awaited_work
 from peerupgrade.core.reasons.cluster_reasons import (
     bake_after_hold,
     bake_time,
     no_worker,
     requests_fail,
+    work_awaited,
 )
 from peerupgrade.core.reasons.codes import Blocker
 
@@ -109,7 +111,10 @@ def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> tuple[Bake
         bake = replace(bake, later=(*bake.later, (target, now_ms)))  # mutant: R50 each
     running = _running_bake(bake, duration_ms)
     if running and not is_stopped(record) and now_ms >= _passes_at_ms(snapshot, running, since_ms):
-        return replace(running, is_over=True), ""
+        # Time alone proves nothing about a release that gets no requests, or is not ready (R69).
+        is_proven = not awaited_work(snapshot, running.version)  # mutant: R69 silence
+        if is_proven:
+            return replace(running, is_over=True), ""
     return (bake if bake.is_over else running), ""
 
 
@@ -231,6 +236,8 @@ def bake_blockers(snapshot: Snapshot, now_ms: int) -> Iterator[Blocker]:
         yield no_worker(record, bake.version, unattended_text(queues))
     elif bake is None and (failing := failing_requests(snapshot)):
         yield requests_fail(record, target, failing)
+    elif bake is not None and not bake.is_over and (work := awaited_work(snapshot, bake.version)):
+        yield work_awaited(bake, work, now_ms)
     elif bake is None or not bake.is_over:
         yield bake_time(record, target if bake is None else bake.version, bake, now_ms)
 

@@ -29,6 +29,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.schema_bake import announcement, rivals, valid_bakes
 from peerupgrade.core.raising.startups import waiting_startups
 from peerupgrade.core.raising.undisturbed import bake_ms, undisturbed, unready_members
+from peerupgrade.core.raising.work import awaited_work
 
 HAS_DELAY = "it has a delay"  # `test-upgrade` looks for this reason, and does not wait for its end
 
@@ -165,7 +166,8 @@ def _remaining_bake_time(snapshot: FormedSnapshot, schema: str, since_ms: int) -
     until_ms = found.since_ms + bake_ms(snapshot)
     # Only a whole bake time without a disturbance shows that the release is here to stay (R67).
     if snapshot.now_ms >= until_ms:  # mutant: R67
-        return None
+        work = awaited_work(snapshot, snapshot.record.acting)
+        return Wait(work) if work else None
     if setback := found.setback or bake.setback:
         return Wait(f"its bake time has started over: the release {setback}", until_ms)
     return Wait("no raise has shown that the old release is gone, so a bake time runs", until_ms)

@@ -129,6 +129,9 @@ def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) ->
     # A failing job must move to another node now, and not only at the master's next read (R78).
     if any(run.state is JobState.FAILING for run in changed.process.runs or ()):
         return True
+    # The member may be about to leave, and the next release is judged against its work (R69).
+    if known is not None and _work_of(changed) != _work_of(known):
+        return True
     if snapshot.stopped and changed.is_upgraded_in_place and known is None:
         return True  # the stopped nodes may be expected back now (R70)
     # If the member left before the master had noted its migration, that would be skipped (R86).
@@ -160,6 +163,11 @@ def _changes_migrations(record: FormedRecord, known: Member | None, changed: Mem
 
 def _hooks_of(member: Member) -> tuple[object, ...]:
     return member.steps, member.installed, member.process.program, member.process.hook_sources
+
+
+def _work_of(member: Member) -> object:
+    work = member.process.work
+    return work and (work, bool(work.tallies) and member.process.is_closed)
 
 
 def _peerupgrade_of(member: Member) -> tuple[str, int]:

@@ -50,6 +50,11 @@ def rivals(snapshot: Snapshot, schema: str) -> frozenset[str]:
     )
 
 
+def announced_schemas(snapshot: Snapshot) -> frozenset[str]:
+    """Return the announcements of all members."""
+    return frozenset[str]().union(*groups.grouped(snapshot, _schemas))
+
+
 def awaited_schemas(snapshot: Snapshot) -> frozenset[str]:
     """Return the announcements of the members that wait for a contraction."""
     return frozenset[str]().union(*groups.grouped(snapshot, _awaited))

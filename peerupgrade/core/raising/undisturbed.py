@@ -6,7 +6,7 @@ whole bake time, so each has its own start time in the store. Only this module d
 disturbances affect that start time:
 
     an unhealthy program         No time counts until it is healthy again.
-    requests that mostly fail    No time counts until they mostly succeed again.
+    a route or task that fails   No time counts until it recovers, or its failures expire (`work`).
     a crash loop                 The time counts from its latest crash.
 
 The store cannot see why a process has vanished, so one crash proves nothing. Neither do many
@@ -17,7 +17,8 @@ Crashes and failed requests can have causes outside the release, so `bake end` o
 health check is the program's own word, and is not overruled. The crashes and failed requests of an
 observer never count, because a command or a job may fail for reasons of its own.
 
-The same evidence stops a rollout before it has reached the next node (`blamed_members`).
+A crash loop, or a member that fails most of all its requests, also stops a rollout before it has
+reached the next node (`blamed_members`). One failing route or task does not.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.service import fails_requests, holds_acting_version, is_unhealthy
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout, once_for_each
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.work import failing_names, newly_failing_members
 
 _bake_ms = attrgetter("bake_ms")
 
@@ -75,7 +77,7 @@ def undisturbed(
         return Undisturbed(None, f"{groups.join_members(snapshot, unhealthy)} turned unhealthy")
     if was_ended:
         return Undisturbed(began_ms)
-    # A release can pass all its probes, and still answer most requests with errors (R69).
+    # A release can pass all its probes, and still fail every call of a route or task (R69).
     if failing := failing_requests(snapshot, ignored):  # mutant: R69
         return Undisturbed(None, failing)
     crash = _repeated_crash(snapshot, release, bake_ms(snapshot))
@@ -121,8 +123,13 @@ def unready_members(snapshot: Snapshot) -> frozenset[str]:
 
 
 def failing_requests(snapshot: Snapshot, ignored: AbstractSet[str] = frozenset()) -> str:
-    """Say on which members most requests fail, with the counts; "" if there is no such member."""
-    names = groups.names_where(snapshot, fails_requests) - ignored
+    """Say which failing requests or jobs keep a bake time from running; "" if none do."""
+    by_name = failing_names(snapshot, ignored)  # mutant: R69 name
+    return by_name or failed_totals(snapshot, newly_failing_members(snapshot) - ignored)
+
+
+def failed_totals(snapshot: Snapshot, names: AbstractSet[str]) -> str:
+    """Say how many requests have failed on these members; "" if there are no members."""
     if not names:
         return ""
     reports = [snapshot.members[name].process for name in names]

@@ -136,9 +136,27 @@ def no_worker(record: ClusterRecord, version: Version, jobs: str) -> Blocker:
     )
 
 
+def work_awaited(bake: Bake, missing: str, now_ms: int) -> Blocker:
+    """Return the blocker for a bake time that cannot end until the release is seen to work."""
+    left_s = -(-(bake.ends_at_ms - now_ms) // 1000)
+    when = f"in {left_s} s at the earliest, and only " if left_s > 0 else ""
+    evidence = (
+        f"{missing}, so {bake.version} becomes active {when}once it is seen to work; until then,"
+        " you can deploy the old release"
+    )
+    ways: Ways = (
+        fix(f"let {bake.version} serve a request or run a job"),
+        run(Act.END_BAKE).only(If.TRUSTED),
+    )
+    # A quiet service may well need longer, but after a second bake time somebody should look.
+    is_overdue = now_ms >= 2 * bake.ends_at_ms - bake.began_at_ms
+    ways = ways if is_overdue else (wait(), *ways)
+    return Blocker(bake_time.code, "", bake.began_at_ms, evidence, ways, is_overdue=is_overdue)
+
+
 @reason("Roll back, or fix the cause; or overrule it with `bake end`.")
 def requests_fail(record: ClusterRecord, version: Version, counts: str) -> Blocker:
-    """Most requests to a member fail, which also keeps a bake time from running (R69)."""
+    """A route, a task or most requests of a member fail, so no bake time runs (R69)."""
     return Blocker(
         requests_fail.code,
         "",

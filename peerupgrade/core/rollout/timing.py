@@ -14,6 +14,7 @@ from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.bake import is_baked
 from peerupgrade.core.raising.bake_clock import expected_bake
 from peerupgrade.core.raising.undisturbed import Undisturbed, undisturbed
+from peerupgrade.core.raising.work import awaited_work
 from peerupgrade.core.rollout.members import (
     last_joined_ms,
     names_in_doubt,
@@ -149,7 +150,13 @@ def rollout_bake(snapshot: Snapshot) -> Bake | None:
     if not until_ms or rollout.turns or pending_names(snapshot):
         return None
     began_ms = until_ms - rollout.strategy.bake_ms
-    return Bake(rollout.version, began_ms, until_ms, is_over=snapshot.now_ms >= until_ms)
+    is_over = snapshot.now_ms >= until_ms and not work_awaited_by_rollout(snapshot)
+    return Bake(rollout.version, began_ms, until_ms, is_over=is_over)
+
+
+def work_awaited_by_rollout(snapshot: Snapshot) -> str:
+    """Say why the bake time of a rollout may not end, even if its time is up; or return ""."""
+    return awaited_work(snapshot, snapshot.record.rollout.version) if has_rollout(snapshot) else ""
 
 
 def running_bake(snapshot: Snapshot) -> Bake | None:
@@ -177,6 +184,7 @@ def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
         return True
     if (found := _undisturbed(snapshot)) is not None:
         is_running = found.since_ms is None or now_ms < bakes_until_ms(snapshot)
+        is_running = is_running or bool(work_awaited_by_rollout(snapshot))
         # The end of the rollout lets the acting version rise, which a rollback cannot undo.
         return is_running or bool(names_in_doubt(snapshot))  # mutant: bake end
     unjudged = groups.names_where(snapshot, is_in_doubt)

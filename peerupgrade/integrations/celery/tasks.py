@@ -17,20 +17,19 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from celery import Celery, Task, signals, states
-from celery.exceptions import Reject, TimeLimitExceeded
+from celery.exceptions import Reject, Retry, TimeLimitExceeded
 
 from peerupgrade.errors import PeerUpgradeError, UnansweredGateError, UnavailableError
+from peerupgrade.integrations.attempts import Attempt, count_attempt
 from peerupgrade.integrations.celery.batches import headers_in_batch
 from peerupgrade.integrations.celery.put_back import AGAIN, why_too_new
 from peerupgrade.integrations.celery.records import Records
 from peerupgrade.integrations.celery.runs import Run, current_run, due_in_s, followers, own_headers
 from peerupgrade.runtime.node import Node, internals_of
-from peerupgrade.runtime.program.answers import SERVER_ERROR
 
 _log = logging.getLogger("peerupgrade")
 
 NO_ANSWERS = "without its store, it cannot answer the gate of a change that has a migration"
-_OK = 200
 # The pause before a task is put back. Until the worker has stopped consuming, it may fetch the same
 # task again at once.
 _PUT_BACK_S = 0.2
@@ -108,23 +107,25 @@ class Tasks:
             return
         current_run.set(None)
         with run.guard:
-            # A retry is not counted. As a success, it would hide a task that fails at every
-            # attempt.
             if state in (states.SUCCESS, states.FAILURE) and not run.is_sent_again:
                 is_expected = state == states.SUCCESS or isinstance(retval, tuple(task.throws))
-                self._count(_OK if is_expected else SERVER_ERROR)
+                self._count(task.name, Attempt.SUCCEEDED if is_expected else Attempt.FAILED)
+            elif _is_retry_for_error(task, retval):
+                count_attempt(self._node, f"task {task.name}", Attempt.FAILED)
             # Without a state, the process is being ended, and its parent deals with the record in
             # `_end_killed`.
             if state is not None and not run.is_sent_again and not _is_requeued(task, retval):
                 for headers in run.batch or [run.headers]:
                     self._records.remove(headers)
 
-    def _count(self, status: int) -> None:
+    def _count(self, name: str, attempt: Attempt) -> None:
+        """Count a finished task under its name, and in the total that can stop a rollout."""
+        count_attempt(self._node, f"task {name}", attempt)
         # The task is counted as begun only at its end. A request that takes minutes counts as hung,
         # but a task may well take that long.
         answers = internals_of(self._node).answers
         answers.begin()
-        answers.count(status)
+        answers.count(attempt)
 
     # --- tasks that the main process of a worker ends ---------------------------------------------
 
@@ -141,7 +142,7 @@ class Tasks:
             return  # `_end` handles a task that ran in this process, or was rejected
         if (request := self._received.pop(task_id, None)) is None:
             return
-        self._count(SERVER_ERROR)
+        self._count(sender.name, Attempt.FAILED)
         is_acked = getattr(sender, "acks_on_timeout", sender.acks_on_failure_or_timeout)
         if is_acked or not (sender.acks_late and isinstance(exception, TimeLimitExceeded)):
             self._records.remove(own_headers(request.message.headers))
@@ -154,8 +155,14 @@ class Tasks:
         """End a task that the worker has discarded, as it does if its release lacks that task."""
         if sender.app is not self._app:
             return
-        self._count(SERVER_ERROR)
+        self._count((message.headers or {}).get("task", "without a name"), Attempt.FAILED)
         self._records.remove(own_headers(message.headers or {}))
+
+
+def _is_retry_for_error(task: Task, result: object) -> bool:
+    """True if a task is retried because of an error that it does not declare as expected."""
+    error = (result.exc or result.__context__) if isinstance(result, Retry) else None
+    return error is not None and not isinstance(error, tuple(task.throws))
 
 
 def _is_requeued(task: Task, result: object) -> bool:

@@ -15,17 +15,21 @@ from functools import wraps
 from typing import Any, Self
 
 from asgiref.sync import iscoroutinefunction
+from django.core.signals import got_request_exception
 from django.http import HttpRequest, HttpResponse
 
 from peerupgrade.errors import SuspendedError
 from peerupgrade.integrations.django.connections import in_database_thread
 from peerupgrade.integrations.django.post_deploy import PostDeploy
+from peerupgrade.integrations.routes import NO_WORK, unguarded_route
 from peerupgrade.runtime.life.guard import GuardedAsyncStream, GuardedStream
 from peerupgrade.runtime.node import Node, internals_of
-from peerupgrade.runtime.program.answers import SERVER_ERROR
 from peerupgrade.runtime.program.gate_state import NOT_STARTED
 from peerupgrade.runtime.program.guards import Operation
+from peerupgrade.runtime.program.named_counts import SERVER_ERROR
 from peerupgrade.tricks.exit_status import is_failure
+
+_INSIDE = "peerupgrade_inside"
 
 
 def node_middleware(node: Node, *, unguarded: Container[str] = ()) -> Callable[[Any], Any]:
@@ -38,10 +42,17 @@ def node_middleware(node: Node, *, unguarded: Container[str] = ()) -> Callable[[
         node: The node. The middleware does not start it.
         unguarded: The paths of requests that must always work, such as "/health", or that last
             long, such as streams of events. Give them without the prefix under which the project
-            is mounted.
+            is mounted. Their errors hold a bake time, but their successes are no work.
     """
 
+    def count_outer_error(request: HttpRequest | None, **_: Any) -> None:
+        if request is not None and _INSIDE not in vars(request):
+            work, route = internals_of(node).work, _template(request)
+            work.count_request(str(request.method), route, request.path_info, SERVER_ERROR)
+
     def middleware(get_response: Any) -> Any:
+        # The receiver is weak, so it lasts as long as this middleware.
+        got_request_exception.connect(count_outer_error)
         guarded = _guarded_async if iscoroutinefunction(get_response) else _guarded_sync
         return guarded(node, unguarded, get_response)
 
@@ -52,15 +63,16 @@ def node_middleware(node: Node, *, unguarded: Container[str] = ()) -> Callable[[
 def _guarded_sync(node: Node, unguarded: Container[str], get_response: Any) -> Any:
     def respond(request: HttpRequest) -> Any:
         with ExitStack() as stack:
+            _enter(request, stack)
             if request.path_info not in unguarded:
                 guard = node.guard_sync(f"{request.method} {request.path}")
                 try:
                     stack.enter_context(guard)
                 except SuspendedError as error:
                     return _refused(node, error)
-                with _Counted(node, guard.operation) as counted:
+                with _Counted(node, guard.operation, request) as counted:
                     return counted.answer(get_response(request))
-            return get_response(request)
+            return _watched(node, unguarded, request, get_response(request))
 
     return respond
 
@@ -68,24 +80,46 @@ def _guarded_sync(node: Node, unguarded: Container[str], get_response: Any) -> A
 def _guarded_async(node: Node, unguarded: Container[str], get_response: Any) -> Any:
     async def respond(request: HttpRequest) -> Any:
         async with AsyncExitStack() as stack:
+            _enter(request, stack)
             if request.path_info not in unguarded:
                 guard = node.guard(f"{request.method} {request.path}")
                 try:
                     await stack.enter_async_context(guard)
                 except SuspendedError as error:
                     return _refused(node, error)
-                with _Counted(node, guard.operation) as counted:
+                with _Counted(node, guard.operation, request) as counted:
                     return counted.answer(await get_response(request))
-            return await get_response(request)
+            return _watched(node, unguarded, request, await get_response(request))
 
     return respond
+
+
+def _enter(request: HttpRequest, stack: ExitStack | AsyncExitStack) -> None:
+    """Mark a request for as long as this middleware sees its errors, so that none counts twice."""
+    vars(request)[_INSIDE] = True
+    stack.callback(vars(request).pop, _INSIDE, None)
+
+
+def _watched(node: Node, unguarded: Container[str], request: HttpRequest, response: Any) -> Any:
+    """Count the response to an unguarded request, and return it."""
+    method, path, status = str(request.method), request.path_info, response.status_code
+    route = unguarded_route(_template(request), path, unguarded)
+    internals_of(node).work.count_request(method, route, path, status, is_work=False)
+    getattr(request, "scope", {})[NO_WORK] = True
+    return response
+
+
+def _template(request: HttpRequest) -> str | None:
+    """Return the route of a request, such as "/orders/<int:id>"; None if it has matched none."""
+    match = getattr(request, "resolver_match", None)
+    return f"/{match.route}" if match is not None else None
 
 
 class _Counted:
     """Counts one request for the bake time. It has failed unless `answer` is called."""
 
-    def __init__(self, node: Node, operation: Operation) -> None:
-        self._node, self._operation = node, operation
+    def __init__(self, node: Node, operation: Operation, request: HttpRequest) -> None:
+        self._node, self._operation, self._request = node, operation, request
         self._answers = internals_of(node).answers
         self._status: int | None = SERVER_ERROR  # None if the request does not count
 
@@ -113,6 +147,9 @@ class _Counted:
             self._answers.withdraw()
         else:
             self._answers.count(self._status)
+            request, work = self._request, internals_of(self._node).work
+            route = _template(request)
+            work.count_request(str(request.method), route, request.path_info, self._status)
         # gunicorn ends a worker in this way if its request has timed out.
         if isinstance(error, SystemExit) and is_failure(error):
             self._answers.expect_no_more()

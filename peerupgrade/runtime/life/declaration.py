@@ -36,6 +36,7 @@ from peerupgrade.runtime.operators.receivers import Notifying
 from peerupgrade.runtime.program.answers import Answers
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.version_reader import VersionReader, supported
+from peerupgrade.runtime.program.work import Work
 from peerupgrade.runtime.resources.connections import Connect, open_ports
 from peerupgrade.settings import Settings, WorkerSettings
 
@@ -88,7 +89,7 @@ class Declaration:
     Attributes:
         settings: The settings, with the present name if the node is ephemeral.
         mode: Answers for the node, either from its cluster or as a standalone node.
-        startup, answers: What is known of the application's startup and requests in this process.
+        startup, answers, work: What is known of the application's startup, requests and jobs.
         before_join: Functions that are awaited before each join, and may still register hooks.
         after_input: Functions that are called whenever the state of the node may have changed.
         parents_jobs: In a forked process, the master jobs that were registered before the fork.
@@ -106,7 +107,7 @@ class Declaration:
             settings.name, settings.cluster, self.parse, self.config.installed
         )
         self.role = Role()
-        self.startup, self.answers = ApplicationStartup(), Answers()
+        self.startup, self.answers, self.work = ApplicationStartup(), Answers(), Work()
         self.before_join: list[Callable[[], Awaitable[None]]] = []
         self.after_input: list[Callable[[], None]] = []
         self.parents_jobs = frozenset[str]()

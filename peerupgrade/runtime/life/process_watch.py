@@ -25,7 +25,9 @@ from peerupgrade.core.model.member import Intake, ProcessReport, StartupNeed
 from peerupgrade.core.model.notes import WARM_UP_NOTE
 from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.model.snapshot import FormedSnapshot, is_formed
+from peerupgrade.core.model.work import EXPIRY_MS, NO_NOTES, WorkNotes, WorkReport
 from peerupgrade.core.raising.startup import SETTLING_S, SLOW_S, Phase
+from peerupgrade.core.raising.work_notes import is_noted
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.forks import servers
@@ -38,6 +40,7 @@ _log = logging.getLogger("peerupgrade")
 
 _SLOW_LOOK_S, _REPORT_S = 2.0, 1.0
 _CLOSING_S = 0.25  # a store that hangs must not delay a shutdown for long
+_NOTING_S = 0.5  # after SIGTERM, the node has one second in all to leave
 _RECOUNT_S = 10.0  # between reports that differ only in their counts; each wakes the master
 _STARTING, _STARTED = ProgramChanged(ProgramState.STARTING), ProgramChanged(ProgramState.STARTED)
 _WARMING_UP = ProgramChanged(ProgramState.STARTING, WARM_UP_NOTE)
@@ -63,7 +66,7 @@ class ProcessWatch:
         self._is_timed = self._is_ending = self._explains_wait = False
         self._counted_s, self._jobs_due_s = -inf, inf
         self._program = _STARTED if connected.core.supervision is None else _STARTING
-        self._has_operated, self._turn = False, ""
+        self._has_operated, self._turn, self._bake_ms = False, "", 0
         self._membership.process = self._report()  # for the admission
 
     @property
@@ -73,7 +76,14 @@ class ProcessWatch:
         if self._report().failed > 0 or self._startup.is_pending or is_exiting_with_error():
             return True
         # A release that is replaced before it was ever ready must not pass its bake time.
+        if self._declared.work.was_never_ready(self._notes):
+            return True
         return answers.is_warming_up and not answers.has_been_ready  # mutant: stop unready
+
+    @property
+    def _notes(self) -> WorkNotes:
+        record = self._membership.record
+        return record.work if record is not None else NO_NOTES
 
     def update(self) -> None:
         """Tell the node what has changed. Any thread may call this."""
@@ -144,7 +154,24 @@ class ProcessWatch:
             job_sources=self._declared.application.master_jobs.sources,
             hook_sources=self._declared.application.hooks.sources,
             put_back=self._declared.application.put_backs.report(now_s),
+            work=self._work(now_s),
         )
+
+    def _work(self, now_s: float) -> WorkReport:
+        """Return the report on routes and tasks, whose failures expire after a bake time."""
+        config, record = self._membership.config, self._membership.record
+        asked_ms = [config.bake_ms]
+        if record is not None and record.bake is not None:
+            asked_ms.append(record.bake.ends_at_ms - record.bake.began_at_ms)
+        if record is not None and record.rollout is not None:
+            asked_ms.append(record.rollout.strategy.bake_ms)
+        # Failures cancel the record's bake time, so its length has to be remembered.
+        self._bake_ms = max(self._bake_ms, *asked_ms)
+        answers, bake_s = self._declared.answers, (self._bake_ms or EXPIRY_MS) / 1000
+        report = self._declared.work.report(
+            now_s, config.installed, self._notes, answers.not_ready, bake_s
+        )
+        return replace(report, hangs=answers.hangs)
 
     def _intakes(self) -> tuple[Intake, ...]:
         readers = self._declared.application.intakes.copy()  # another thread may add one
@@ -266,6 +293,20 @@ class ProcessWatch:
         if await finishes_within(connected.waiters.until(have_ended), self._jobs_due_s - now_s):
             self._jobs_due_s = inf
 
+    async def wait_until_noted(self) -> None:
+        """Give the master a moment to note this process's last work, before that is forgotten."""
+        membership = self._membership
+
+        def is_done() -> bool:
+            record = membership.record if membership.registered else None
+            return record is None or is_noted(
+                record, membership.config.installed, membership.process
+            )
+
+        self.update()
+        if not is_done():
+            await self._wait_briefly(is_done, _NOTING_S)
+
     async def announce_end(self) -> None:
         """Tell the store that the process was asked to end, and may not stop its node first."""
         if self.has_failed:
@@ -282,6 +323,7 @@ class ProcessWatch:
         if not membership.config.ephemeral or os.getpid() == 1 or not are_children_idle():
             await self.announce_end()
             return
+        await self.wait_until_noted()
         await self._wait_briefly(lambda: leave_of(membership) is not None)
         if (leave := leave_of(membership)) and membership.store_failed_s is None:
             if not self._connected.conditions.is_stopping:

@@ -9,6 +9,8 @@ nothing tells such a probe from a client. So the time decides:
 
 A program that is warming up holds an upgrade back as one that is starting does. If it is still not
 ready when the minute ends, the answers of that minute count after all.
+
+These totals stop a rollout. The bake time also goes by the counts of each route, in `work.py`.
 """
 
 from __future__ import annotations
@@ -16,9 +18,10 @@ from __future__ import annotations
 from math import inf
 from mmap import mmap
 
-SERVER_ERROR, _UNAVAILABLE = 500, 503
+from peerupgrade.core.model.work import FAILED_MIN
+from peerupgrade.runtime.program.named_counts import SERVER_ERROR, UNAVAILABLE
+from peerupgrade.runtime.program.work import NotReady
 
-_FAILED_MIN = 5  # fewer can be bad luck
 # A period lasts until it has both this length and this many answers. So a short outage is
 # outweighed, and errors are not forgotten just because the clients have given up.
 _PERIOD_S, _PERIOD_ANSWERS = 60.0, 10
@@ -38,17 +41,20 @@ class Answers:
     Attributes:
         is_warming_up: Whether most of the latest answers say "not ready", and do not count yet.
         has_been_ready: Whether other answers have ever prevailed.
+        not_ready: What the status 503 means at present.
+        hangs: Whether most of the failures are requests that have got no answer.
     """
 
     def __init__(self) -> None:
         self._counters = memoryview(mmap(-1, 48)).cast("Q")
         self._previous = self._current = (0, 0)  # the counters at the start of the last two periods
         self._current_s: float | None = None
-        self._failed_min = _FAILED_MIN
+        self._failed_min = FAILED_MIN
         self._sampled, self._sampled_s = (0, 0, 0), -inf
         self._overdue = self._written_off = 0
         self._moment, self._moment_s, self._bad_moment_s = (0, 0), -inf, -inf
-        self.is_warming_up = self.has_been_ready = False
+        self.is_warming_up = self.has_been_ready = self.hangs = False
+        self.not_ready = NotReady.EXCUSED
         self._warm_at_s = -inf
         self._not_ready = self._excused = self._undecided = 0  # the last is a part of `_excused`
 
@@ -60,9 +66,9 @@ class Answers:
         """Count an answer with this HTTP status."""
         counters = self._counters
         counters[_BAD if status >= SERVER_ERROR else _GOOD] += 1
-        if status == _UNAVAILABLE:
+        if status == UNAVAILABLE:
             counters[_NOT_READY] += 1
-            counters[_LEAD], counters[_OTHERS] = min(counters[_LEAD] + 1, 2 * _FAILED_MIN), 0
+            counters[_LEAD], counters[_OTHERS] = min(counters[_LEAD] + 1, 2 * FAILED_MIN), 0
         elif lead := counters[_LEAD]:
             counters[_LEAD], counters[_OTHERS] = lead - 1, counters[_OTHERS] + 1
 
@@ -74,12 +80,16 @@ class Answers:
         """Decide which of the new answers with the status 503 count. Call this regularly."""
         counters, seen = self._counters, self._not_ready
         self._not_ready = counters[_NOT_READY]
-        new, is_unready = self._not_ready - seen, counters[_LEAD] >= _FAILED_MIN
-        self.has_been_ready |= not counters[_LEAD] and counters[_GOOD] >= _FAILED_MIN
+        new, is_unready = self._not_ready - seen, counters[_LEAD] >= FAILED_MIN
+        self.has_been_ready |= not counters[_LEAD] and counters[_GOOD] >= FAILED_MIN
         # Other answers than 503 show that the warm-up may be ending, so it is not judged yet.
         is_recovering = counters[_OTHERS] > 0  # mutant: late recovery
         # Few requests take long to show that it is ready, so the next answers may still decide.
         ends_s = self._warm_at_s + (_WARM_UP_S if is_unready and is_recovering and not new else 0)
+        if is_shutting_down or not expects_clients:
+            self.not_ready = NotReady.EXCUSED
+        else:
+            self.not_ready = NotReady.UNDECIDED if now_s < ends_s else NotReady.FAILURE
         if is_shutting_down:
             self._excused += new
         elif not expects_clients:
@@ -113,7 +123,7 @@ class Answers:
         """
         good, bad, _ = self._counts()
         new_good, new_bad = good - self._moment[0], bad - self._moment[1]
-        if new_good + new_bad >= _FAILED_MIN and now_s >= self._moment_s + _MOMENT_S:
+        if new_good + new_bad >= FAILED_MIN and now_s >= self._moment_s + _MOMENT_S:
             self._moment, self._moment_s = (good, bad), now_s
             if new_bad > new_good:
                 self._bad_moment_s = now_s
@@ -135,4 +145,6 @@ class Answers:
             self._sampled, self._sampled_s = (good, bad, begun), now_s
         lost = max(0, self._overdue - good - bad)
         good, bad = good - self._previous[0], bad - self._previous[1] + lost
-        return (bad, good + bad) if bad > good and bad >= self._failed_min else (0, 0)
+        fails = bad > good and bad >= self._failed_min
+        self.hangs = fails and 2 * lost >= bad
+        return (bad, good + bad) if fails else (0, 0)

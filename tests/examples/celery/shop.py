@@ -92,6 +92,8 @@ def end(key, how):
     note(key)
     if how == "death":
         os.kill(os.getpid(), signal.SIGKILL)
+    if how == "retry for error":
+        raise end.retry(exc=ValueError(), countdown=3600)
     if how == "time limit":
         time.sleep(100)
     raise {"error": ValueError, "ignore": Ignore, "expected": KeyError}[how]

@@ -8,21 +8,17 @@ from tests.support.deploys import python
 from tests.support.guide import programs
 
 APP = """
-import os, flask, flask_migrate, flask_sqlalchemy, peerupgrade
+import os, flask, flask_migrate, flask_sqlalchemy
 app = flask.Flask(__name__)
 app.config["SQLALCHEMY_DATABASE_URI"] = os.environ["DATABASE_URL"]
 db = flask_sqlalchemy.SQLAlchemy(app)
 flask_migrate.Migrate(app, db)
 app.get("/")(lambda: str(db.session.scalar(db.text("SELECT cents FROM account"))))
-@app.get("/unanswered")
-def unanswered():
-    raise peerupgrade.UnansweredGateError("the store is down")
 """
 REQUEST = """
 import gunicorn.util, werkzeug.test
 client = werkzeug.test.Client(gunicorn.util.import_app("flask_server"))
 assert client.get("/").text == "700"
-assert client.get("/unanswered").status_code == 503
 """
 
 

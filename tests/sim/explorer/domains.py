@@ -160,6 +160,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Snapshot.served, StoreState.served, Snapshot.job_locks, StoreState.job_locks,
         StoreState.job_epochs, ClusterRecord.before_notes, ClusterRecord.retried_revision,
         ClusterRecord.vanished, ClusterRecord.bake_watch, Membership.store_ahead_s,
+        ClusterRecord.work,
         StoreState.offered, Snapshot.jobs_side_by_side, Profile.takes_job_locks,
         Profile.past_jobs, PersistedState.past_jobs,
         Snapshot.stopped, StoreState.stopped, ClusterRecord.awaited, MemberChanged.stopped,
