@@ -14,7 +14,6 @@ from celery import Celery
 import peerupgrade
 from peerupgrade.integrations.backlog import Backlog
 from peerupgrade.integrations.celery import add_node
-from peerupgrade.integrations.job_records import KEY
 
 node = peerupgrade.Node(peerupgrade.Settings.from_env())
 app = Celery(broker=os.environ["BROKER"])
@@ -28,7 +27,7 @@ def work(task, job, *, is_last, until=""):
     is_ready = not until or Path(until).exists()
     line = {
         "key": job,
-        "record": task.request.get(KEY),
+        "record": task.request.get("peerupgrade-key"),
         "worker": task.request.hostname,
         "is_done": is_last and is_ready,
     }
