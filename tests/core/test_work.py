@@ -90,6 +90,15 @@ def test_the_notes_follow_the_previous_release_and_outlast_it():
     assert noted(HAD_WORK, node("b", charge(0, 2))).watched == ("task charge",)
 
 
+def test_the_failures_of_a_release_that_was_rolled_back_do_not_excuse_its_correction():
+    faulty = node("a", charge(0, 5))
+    notes = due_work_notes(snapshot(record(acting="2.0", downgrades=1), faulty))
+    assert notes.excused == ("task charge",)
+    assert due_work_notes(snapshot(record(acting="2.0", downgrades=1, work=notes))).excused
+    notes = due_work_notes(snapshot(record(downgrades=2, work=notes), faulty))
+    assert not passes(faulty, notes=notes)
+
+
 def test_the_failures_of_a_stopping_process_are_kept_for_a_bake_time():
     report = WorkReport(tallies=(charge(0, 3),), counters="a")
     stopping = node("a", process=ProcessReport(is_closed=True, work=report))

@@ -37,6 +37,7 @@ from peerupgrade.core.model.ways import Act
 from peerupgrade.core.raising.bake_clock import expected_bake
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.raising.undisturbed import blamed_members, failing_requests
+from peerupgrade.core.raising.work import unready_names
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import rollout_reasons as reasons
 from peerupgrade.core.reasons.cluster_reasons import requests_fail, work_awaited
@@ -125,7 +126,7 @@ def rollout_blockers(
             if now_ms < bake.ends_at_ms:
                 yield reasons.baking(rollout, bake.ends_at_ms, now_ms)
             elif work := work_awaited_by_rollout(snapshot):
-                yield work_awaited(bake, work, now_ms)
+                yield work_awaited(bake, work, now_ms, is_unready=bool(unready_names(snapshot)))
         until_ms = probation_ends_at_ms(record)
         if record.probation is not None and until_ms:
             yield reasons.on_probation(record.probation, until_ms, now_ms)

@@ -80,6 +80,7 @@ class WorkNotes(Struct, frozen=True, omit_defaults=True):
         departed: The latest processes that have stopped before a name had failed often enough.
         schemas, inherited: The contractions that members announce, and the names that were excused
             before the latest of those came.
+        downgrades: The cluster's number of downgrades when the names were excused.
     """
 
     active: Version | None = None
@@ -89,6 +90,7 @@ class WorkNotes(Struct, frozen=True, omit_defaults=True):
     departed: tuple[Departed, ...] = ()
     schemas: tuple[str, ...] = ()
     inherited: tuple[str, ...] = ()
+    downgrades: int = 0
 
 
 NO_NOTES = WorkNotes()

@@ -51,7 +51,7 @@ from peerupgrade.core.raising.undisturbed import (
     unhealthy_programs,
     unready_members,
 )
-from peerupgrade.core.raising.work import awaited_work
+from peerupgrade.core.raising.work import awaited_work, unready_names
 from peerupgrade.core.reasons.cluster_reasons import (
     bake_after_hold,
     bake_time,
@@ -237,7 +237,7 @@ def bake_blockers(snapshot: Snapshot, now_ms: int) -> Iterator[Blocker]:
     elif bake is None and (failing := failing_requests(snapshot)):
         yield requests_fail(record, target, failing)
     elif bake is not None and not bake.is_over and (work := awaited_work(snapshot, bake.version)):
-        yield work_awaited(bake, work, now_ms)
+        yield work_awaited(bake, work, now_ms, is_unready=bool(unready_names(snapshot)))
     elif bake is None or not bake.is_over:
         yield bake_time(record, target if bake is None else bake.version, bake, now_ms)
 

@@ -83,6 +83,9 @@ def is_noted(record: ClusterRecord, installed: Version, process: ProcessReport) 
 def _with_due_excuses(snapshot: FormedSnapshot, members: Iterable[Member]) -> WorkNotes:
     """Return the notes with the names that fail with the previous release."""
     acting, notes = snapshot.record.acting, snapshot.record.work
+    # What has failed with a release that was rolled back must not excuse its correction.
+    if notes.downgrades != snapshot.record.downgrades:
+        notes = replace(notes, excused=(), inherited=())
     schemas = announced_schemas(snapshot) or frozenset(notes.schemas)
     inherited = notes.inherited if schemas.issubset(notes.schemas) else notes.excused
     # A release that only brings a contraction has the acting version, but must not excuse itself.
@@ -98,6 +101,7 @@ def _with_due_excuses(snapshot: FormedSnapshot, members: Iterable[Member]) -> Wo
     return replace(
         notes,
         excused=excused,
+        downgrades=snapshot.record.downgrades if excused else 0,
         schemas=tuple(sorted(schemas)) if excused else (),
         inherited=tuple(name for name in inherited if name in excused),
     )

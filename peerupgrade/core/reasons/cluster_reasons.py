@@ -136,7 +136,7 @@ def no_worker(record: ClusterRecord, version: Version, jobs: str) -> Blocker:
     )
 
 
-def work_awaited(bake: Bake, missing: str, now_ms: int) -> Blocker:
+def work_awaited(bake: Bake, missing: str, now_ms: int, *, is_unready: bool) -> Blocker:
     """Return the blocker for a bake time that cannot end until the release is seen to work."""
     left_s = -(-(bake.ends_at_ms - now_ms) // 1000)
     when = f"in {left_s} s at the earliest, and only " if left_s > 0 else ""
@@ -144,10 +144,10 @@ def work_awaited(bake: Bake, missing: str, now_ms: int) -> Blocker:
         f"{missing}, so {bake.version} becomes active {when}once it is seen to work; until then,"
         " you can deploy the old release"
     )
-    ways: Ways = (
-        fix(f"let {bake.version} serve a request or run a job"),
-        run(Act.END_BAKE).only(If.TRUSTED),
-    )
+    cure = f"let {bake.version} serve a request or run a job"
+    if is_unready:
+        cure = f"read in the log of {bake.version} why that route answers with the status 503"
+    ways: Ways = (fix(cure), run(Act.END_BAKE).only(If.TRUSTED))
     # A quiet service may well need longer, but after a second bake time somebody should look.
     is_overdue = now_ms >= 2 * bake.ends_at_ms - bake.began_at_ms
     ways = ways if is_overdue else (wait(), *ways)

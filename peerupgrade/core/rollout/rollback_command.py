@@ -244,7 +244,13 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
         if version < record.acting:
             flags = " --convert-back" if command.converts_back else ""
             way = fix(f"run `peerupgrade rollback {version}{flags} --wait`").before(way)
-        found.append(Obstacle(Rule.EPHEMERAL, ephemeral_text(names), (way,)))
+        evidence = ephemeral_text(names)
+        if version == record.acting and record.bake is not None and record.hold is None:
+            evidence += (
+                f"; {record.bake.version} is not active yet, but its bake time is running."
+                " `peerupgrade hold` keeps it from becoming active meanwhile"
+            )
+        found.append(Obstacle(Rule.EPHEMERAL, evidence, (way,)))
     elif {member.id for member in newer if takes_part(member)} <= set(command.skip):
         evidence = f"no node has a newer version than {version}"
         if newer:
