@@ -31,11 +31,16 @@ from msgspec.structs import replace as replace_fields
 from redis.exceptions import RedisError
 
 from peerupgrade.errors import PeerUpgradeError, RefusedError, SuspendedError
-from peerupgrade.integrations.arguments import RunningJob, running_job, version_to_keep
 from peerupgrade.integrations.attempts import Attempt
 from peerupgrade.integrations.backlog import Backlog, guard_job, records_of, wait_to_begin_job
 from peerupgrade.integrations.job_records import KEY, VERSION, new_key
 from peerupgrade.integrations.misfits import DELAY_S, Misfits, can_take
+from peerupgrade.integrations.offspring import (
+    RunningJob,
+    running_job,
+    version_of_offspring,
+    version_to_keep,
+)
 from peerupgrade.integrations.redis_queues import discard_advice, is_discarded
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.integrations.workers import announce_sender, announce_worker
@@ -98,8 +103,10 @@ class NodeJobs:
         # `Backlog.forget` would take the job for a dropped one.
         async with self._node.guard() as version:
             kwargs = {name: value for name, value in options.items() if name[0] != "_"}  # not arq's
-            own_version = version_to_keep(function, (args, kwargs))
-            headers = options[_HEADERS] = {VERSION: version if own_version is None else own_version}
+            sent_under = version_to_keep(function, (args, kwargs))
+            if sent_under is None:
+                sent_under = version_of_offspring(self._node, version)
+            headers = options[_HEADERS] = {VERSION: sent_under}
             if self._backlog is not None:
                 records, key = records_of(self._backlog), new_key(job_id)
                 due_in_s = _due_in_s(options)

@@ -34,9 +34,11 @@ from peerupgrade.core.data.open_jobs import (
     schedule_key,
 )
 from peerupgrade.core.model.hooks import BACKLOG_WAIT
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.errors import DataError
 from peerupgrade.integrations.attempts import Attempt, count_attempt
 from peerupgrade.integrations.job_records import KEY, VERSION, JobRecords, new_key
+from peerupgrade.integrations.offspring import parent_versions, version_of_offspring
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
 
@@ -235,19 +237,22 @@ class Backlog:
     async def _count_recorded(self, version: str) -> tuple[int, str]:
         """Return the number of older jobs that are recorded, and a note for operators."""
         count, is_older = await self._records.count(), self._is_older_than(version)
-        left = sum(group.open for group in count.groups if is_older(group.version))
+        older = [group for group in count.groups if is_older(group.version)]
+        left, due = sum(group.open for group in older), sum(group.due for group in older)
         if schedules := [schedule_key(*one) for one in count.schedules if is_older(one[1])]:
             others = f" (and {len(schedules) - 1} more)" if len(schedules) > 1 else ""
             raise DataError(
                 f"a {schedules[0]}{others} keeps sending jobs with its old arguments",
                 hint="create it again and delete the old one, while the scheduler runs",
             )
+        queues = names_in_prose(sorted({repr(group.queue) for group in older if group.queue}))
+        found = f"older jobs{queues and f' in {queues}'}: {left} open, {due} of them due"
         if not self._records.ttl_s:
-            return left, f"if they are lost, call Backlog.give_up(before={version!r})"
+            return left, f"{found}; if they are lost, await backlog.give_up(before={version!r})"
         unless = "unless its queue still has it" if self._queues else "even if it still waits"
         lost = f"a job counts as lost {self._records.ttl_s:g} s after it was due or has failed"
         skip = f"peerupgrade data skip-migration {version} {BACKLOG_WAIT}{self._name}"
-        return left, f"{lost}, {unless}; if you know that they are lost, run: {skip}"
+        return left, f"{found}; {lost}, {unless}; if you know that they are lost, run: {skip}"
 
     async def _count_queued(self, version: str) -> tuple[int, str]:
         """Return the number of older jobs in the watched queues, and a note for operators."""
@@ -306,7 +311,7 @@ async def headers_of_new_job(
         StaleVersionError, UnavailableError: The job could not be recorded in the store.
     """
     async with node.guard() as current:
-        version = current if version is None else version
+        version = version_of_offspring(node, current) if version is None else version
         recorded = await backlog.add(version, due_in_s=due_in_s) if backlog is not None else {}
         return {VERSION: version, **recorded}
 
@@ -353,10 +358,12 @@ async def guard_job(
         SuspendedError: The node stops, so another worker must do the job.
     """
     await wait_to_begin_job(node)
+    batch, outer = [headers] if isinstance(headers, Mapping) else headers, parent_versions.get()
     async with node.guard(name) as version:
+        parent_versions.set([str(one[VERSION]) for one in batch if VERSION in one])
 
         async def end(error: Exception | None) -> None:
-            for job_headers in [headers] if isinstance(headers, Mapping) else headers:
+            for job_headers in batch:
                 if backlog is not None:
                     # A failed job may be delivered again with its old arguments, so it keeps its
                     # record.
@@ -372,5 +379,7 @@ async def guard_job(
             if isinstance(error, Exception):
                 await end(error)
             raise
+        finally:
+            parent_versions.set(outer)
         count_attempt(node, name, judge(None))
         await end(None)

@@ -1,6 +1,7 @@
-"""Recognises a job that sends itself again with its own arguments.
+"""Decides the version of a job that another job sends.
 
-Such a job keeps its version, because its arguments still have the form of that version.
+A job that sends itself again with its own arguments keeps its version, because they still have the
+form of that version. For other jobs, `offspring_version` has the rule.
 """
 
 from __future__ import annotations
@@ -10,6 +11,9 @@ from contextlib import suppress
 from contextvars import ContextVar
 from inspect import signature
 from typing import Any, NamedTuple, TypeAlias
+
+from peerupgrade.core.data.put_back import offspring_version
+from peerupgrade.runtime.node import Node, internals_of
 
 Arguments: TypeAlias = tuple[Sequence[Any], Mapping[str, Any]]
 
@@ -24,6 +28,16 @@ class RunningJob(NamedTuple):
 
 
 running_job: ContextVar[RunningJob | None] = ContextVar("peerupgrade_running_job", default=None)
+# The version of the running job, or of each job of a running batch.
+parent_versions: ContextVar[Sequence[str]] = ContextVar("peerupgrade_parent_versions", default=())
+
+
+def version_of_offspring(node: Node, present: str, parents: Sequence[str] | None = None) -> str:
+    """Return the version of a new job. `parents` defaults to `parent_versions`."""
+    parents = parent_versions.get() if parents is None else parents
+    if not parents:
+        return present
+    return offspring_version(node.scheme.text, present, parents, internals_of(node).installed)
 
 
 def version_to_keep(name: str, sent: Arguments) -> str | None:

@@ -29,7 +29,6 @@ from taskiq import (
 )
 from taskiq.exceptions import NoResultError
 
-from peerupgrade.integrations.arguments import RunningJob, running_job, version_to_keep
 from peerupgrade.integrations.attempts import Attempt
 from peerupgrade.integrations.backlog import (
     Backlog,
@@ -38,6 +37,7 @@ from peerupgrade.integrations.backlog import (
     headers_of_new_job,
 )
 from peerupgrade.integrations.job_records import KEY, VERSION
+from peerupgrade.integrations.offspring import RunningJob, running_job, version_to_keep
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.taskiq_put_back import PutBack
 from peerupgrade.integrations.tested_versions import parameters, require

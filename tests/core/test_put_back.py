@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.core.data.put_back import must_put_back, put_back_warnings
+from peerupgrade.core.data.put_back import must_put_back, offspring_version, put_back_warnings
 from peerupgrade.core.model.member import ProcessReport, PutBackJobs
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.runtime.program.put_backs import PutBacks
@@ -21,6 +21,22 @@ def test_only_a_job_of_another_release_that_does_not_fit_is_put_back(
 ):
     is_put_back = must_put_back(PEP440.text, sent_under, V("2"), V("3"), lambda: fits)
     assert is_put_back == (not is_supported and not fits)
+
+
+@pytest.mark.parametrize(
+    ("present", "parents", "installed", "expected"),
+    [
+        ("1", ["2"], "2", "2"),
+        ("1", ["", "3", "2"], "3", "3"),
+        ("1", ["2"], "1", "1"),  # an older worker writes only what its release can run
+        ("2", ["1"], "2", "2"),
+        ("1", ["a reverted change"], "2", "1"),
+    ],
+)
+def test_a_job_inherits_only_a_newer_version_that_its_sender_has(
+    present, parents, installed, expected
+):
+    assert offspring_version(PEP440.text, present, parents, PEP440.parse(installed)) == expected
 
 
 def worker(name, version, count):

@@ -388,6 +388,19 @@ async def test_a_task_keeps_the_version_under_which_its_arguments_were_written(s
     await until_recorded(new.node, [])
 
 
+@trial
+async def test_the_tasks_that_a_newer_task_sends_after_a_rollback_are_newer(shop):
+    app = await shop.sender("2", lowest_supported="1")
+    for queue in ("new", "old"):
+        await send(app, "forward", queue, queue=queue)
+    await shop.ask("downgrade", "start", "1")
+    await until(lambda: not app.node.is_active("2"))
+    await shop.worker("-Q new,celery", lowest_supported="1")
+    assert await shop.seen("new", "sent", "gate") == ("2", False)
+    await shop.worker("-Q old", installed="1")
+    assert await shop.seen("old", "sent") == ("1",)
+
+
 def published(app, *args, **options):
     """Send a task, and return the headers with which it has left."""
     seen = {}

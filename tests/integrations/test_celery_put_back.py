@@ -103,6 +103,20 @@ async def test_an_old_worker_keeps_newer_tasks_and_does_the_others(
 
 
 @trial
+async def test_urgent_tasks_that_are_put_back_let_others_pass_in_a_priority_queue(shop):
+    shop.broker = await shop.stack.enter_async_context(rabbitmq(shop.home / "rabbitmq"))
+    new = await shop.sender("2")
+    new.conf.task_queue_max_priority = 10
+    for number in range(40):  # more than the worker may hold
+        await send(new, "export", number, priority=9)
+    await go_back(shop, new)
+    await worker(shop, "1", variables={"MAX_PRIORITY": "10"})
+    await until_why_says(shop, "at least 40 jobs")
+    await send(new, "look", "later", priority=1)
+    assert await shop.seen("later", "key") == ("later",)
+
+
+@trial
 @pytest.mark.parametrize("broker", ["Redis", "RabbitMQ"])
 async def test_a_task_returns_only_to_the_queue_that_it_came_from(shop, broker):
     if broker != "Redis":

@@ -242,7 +242,7 @@ async def test_without_a_time_limit_lost_jobs_count_until_they_are_given_up(clus
         await cluster.advance(minutes=1)
         await app.backlog.add("2.0")
         blocker = await drain_blocker(app.node)
-        assert "Backlog.give_up(before='2.0')" in blocker.evidence
+        assert "backlog.give_up(before='2.0')" in blocker.evidence
         assert await app.backlog.give_up(before="2.0") == 1
         await app.node.wait_migrated("2.0", timeout_s=120)
         assert await jobs(app) == ["2.0"]

@@ -13,11 +13,14 @@ from faststream.redis import RedisBroker
 from taskiq import Context as TaskiqContext
 from taskiq import InMemoryBroker, TaskiqDepends
 
-from peerupgrade.integrations.arguments import are_passed_on
+from peerupgrade import Node, Settings
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.integrations.arq import NodeJobs
-from peerupgrade.integrations.backlog import records_of
+from peerupgrade.integrations.backlog import Backlog, records_of
 from peerupgrade.integrations.faststream import node_middleware
 from peerupgrade.integrations.job_records import VERSION
+from peerupgrade.integrations.offspring import are_passed_on
 from peerupgrade.integrations.taskiq import NodeMiddleware
 from tests.integrations.test_brokers import arq_worker, make_node, store  # noqa: F401 - a fixture
 from tests.support.waiting import until
@@ -37,7 +40,7 @@ async def with_arq(url, node, backlog, step):
         functions = (func(work, name="work"),)
 
     async with arq_worker(WorkerSettings, url) as (_, redis):
-        await until(lambda: node.operating == "1.0")
+        await until(lambda: node.operating)
         yield partial(jobs.enqueue, redis, "work")
 
 
@@ -87,6 +90,32 @@ async def test_a_job_keeps_its_version_as_long_as_it_keeps_its_arguments(store, 
         await node.wait_migrated("2.0", timeout_s=120)
         await until(lambda: seen[-1][0] == 2)
     assert set(seen) == {(1, "1.0"), (2, "2.0")}
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("queue", [with_arq, with_taskiq, with_faststream])
+async def test_the_jobs_that_a_newer_job_sends_after_a_rollback_are_newer(store, tmp_path, queue):
+    common = {"name": "worker", "store": store, "state_dir": str(tmp_path), "quarantine_s": 0}
+    node = Node(Settings(installed="2.0", lowest_supported="1.0", **common))
+    seen, is_back = {}, asyncio.Event()
+
+    async def step(cents, version):
+        seen[cents] = version
+        await asyncio.wait_for(is_back.wait(), 60)
+        if 0 < cents < 3:
+            await send(cents + 1)
+
+    async with queue(store, node, Backlog(node), step) as send:
+        await send(1)
+        await until(lambda: seen)
+        await node.operations.run_command(RequestDowngrade(parse_version("1.0"), "ann"))
+        await until(lambda: not node.is_active("2.0"))
+        # The job has begun at 2.0, and keeps that version. The second one behaves as 1.0.
+        is_back.set()
+        await until(lambda: 3 in seen)
+        await send(0)
+        await until(lambda: 0 in seen)
+    assert seen == {1: "2.0", 2: "2.0", 3: "2.0", 0: "1.0"}
 
 
 @pytest.mark.asyncio

@@ -103,7 +103,10 @@ class OpenJobs(Struct, frozen=True):
     @property
     def remedy(self) -> str:
         """The second half of the warning."""
-        give_up = f"from its queue, and call Backlog.give_up(after={self.version.text!r})"
+        give_up = (
+            f"from its queue, and await backlog.give_up(after={self.version.text!r}) in a script"
+            " that has started its node"
+        )
         if self.stranded:
             named = names_in_prose([repr(queue) for queue in self.stranded if queue])
             return (

@@ -41,6 +41,24 @@ def must_put_back(
     return is_unsupported and not fits()
 
 
+def offspring_version(scheme: str, present: str, parents: Iterable[str], installed: Version) -> str:
+    """Return the version of a job that a running job sends while its node behaves as `present`.
+
+    After a rollback, a newer job may send jobs that only its own release can run. It need not ask
+    a gate for that, because it was itself sent behind one. So they get its version, by which a
+    rollback awaits them, and older workers put them back. That ends on a worker without that
+    release, whose code can write nothing newer.
+
+    `parents` has the version of the running job, or of each job of a batch.
+    """
+    newest, text = format_version(scheme, present) if present else None, present
+    for sent_under in parents:
+        parsed = format_version(scheme, sent_under) if sent_under != text else None
+        if newest is not None and parsed is not None and newest < parsed <= installed:
+            newest, text = parsed, sent_under
+    return text
+
+
 def _is_older(scheme: str, sent_under: str, lowest: Version) -> bool:
     parsed = format_version(scheme, sent_under) if sent_under else None
     return parsed is not None and parsed < lowest

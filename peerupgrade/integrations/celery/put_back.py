@@ -61,6 +61,7 @@ class _Held:
     queue: str
     due_s: float
     done: Callable[[], None] | None
+    has_come_round: bool = False
 
 
 class PutBack:
@@ -131,7 +132,7 @@ class PutBack:
 
     def _put_back(self, message: Any, queue: str, delay_s: float) -> None:
         acknowledge = partial(message.ack_log_error, _log, self._consumer.connection_errors)
-        held = _Held(message, queue, time.monotonic() + delay_s, acknowledge)
+        held = _Held(message, queue, time.monotonic() + delay_s, acknowledge, bool(delay_s))
         if delay_s or not self._send(held):
             self._held.append(held)
             self._adjust_prefetch()
@@ -163,7 +164,7 @@ class PutBack:
 
     def _send(self, held: _Held) -> bool:
         try:
-            self._resender.send(held.message, held.queue)
+            self._resender.send(held.message, held.queue, gives_way=held.has_come_round)
         except Exception as error:  # noqa: BLE001 - each transport has its own errors
             _log.warning("A task cannot be put back yet, so this worker keeps it: %r", error)
             held.due_s = time.monotonic() + DELAY_S

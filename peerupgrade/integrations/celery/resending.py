@@ -74,19 +74,24 @@ class Resender:
         self._connection: Any = None
         self._producer: Any = None
 
-    def send(self, message: Any, queue: str) -> None:
-        """Return once the broker has the new message, or raise the error of its client."""
+    def send(self, message: Any, queue: str, *, gives_way: bool = False) -> None:
+        """Return once the broker has the new message, or raise the error of its client.
+
+        A message that `gives_way` loses its priority in RabbitMQ, which would otherwise deliver it
+        again and again before all messages with a lower one.
+        """
         with self._lock:
             is_reused = self._connection is not None
             try:
-                self._send(message, queue)
+                self._send(message, queue, gives_way)
             except Exception:
                 self.close()
                 if not is_reused:
                     raise
-                self._send(message, queue)  # the broker may have closed an idle connection
+                # The broker may have closed an idle connection.
+                self._send(message, queue, gives_way)
 
-    def _send(self, message: Any, queue: str) -> None:
+    def _send(self, message: Any, queue: str, gives_way: bool) -> None:
         if self._connection is None:
             self._connection = self._app.connection_for_read(
                 heartbeat=0, transport_options={"confirm_publish": True}
@@ -95,6 +100,8 @@ class Resender:
             self._producer = self._connection.Producer(self._connection.channel())
         headers = {k: v for k, v in message.headers.items() if k not in _DROPPED_HEADERS}
         properties = {k: v for k, v in message.properties.items() if k not in _DROPPED_PROPERTIES}
+        if gives_way and self._connection.transport.driver_type == "amqp":
+            properties["priority"] = 0
         if expiration_ms := properties.pop("expiration", None):
             properties["expiration"] = int(expiration_ms) / 1000
         self._producer.publish(

@@ -19,7 +19,6 @@ from typing import Any
 from celery import Celery
 
 from peerupgrade.errors import PeerUpgradeError
-from peerupgrade.integrations.arguments import are_passed_on
 from peerupgrade.integrations.celery.records import Records
 from peerupgrade.integrations.celery.runs import (
     OWN_HEADERS,
@@ -30,6 +29,7 @@ from peerupgrade.integrations.celery.runs import (
     signatures_in,
 )
 from peerupgrade.integrations.job_records import KEY, LATE, VERSION, new_key
+from peerupgrade.integrations.offspring import are_passed_on, version_of_offspring
 from peerupgrade.integrations.tested_versions import require
 from peerupgrade.runtime.node import Node, internals_of
 
@@ -130,6 +130,8 @@ class Sending:
                 version = run.headers.get(VERSION)
             else:
                 version = self._present_version(task.name, stack)
+                if version is not None and run is not None and VERSION in run.headers:
+                    version = version_of_offspring(self._node, version, [run.headers[VERSION]])
             if version is not None:
                 task.headers[VERSION] = version
                 if self._records.are_kept:

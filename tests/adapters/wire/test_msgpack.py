@@ -98,6 +98,8 @@ def test_nothing_else_writes_msgpack():
     assert found == {
         "adapters/wire/fields.py": 1,
         "adapters/wire/packets.py": 1,
+        "integrations/celery/records.py": 2,  # between a worker and its children
+        "integrations/job_records.py": 1,  # plain text; see tests/releases/test_mixed_backlog.py
         "runtime/collections/parts.py": 1,  # to notice a change; nothing is stored or sent
         "runtime/collections/types.py": 4,
         "runtime/forks/family.py": 2,  # for forks of the same process; nothing is stored or sent
