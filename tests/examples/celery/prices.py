@@ -6,6 +6,7 @@ from shop import app, node, note
 
 release = int(node.settings.installed)
 app.conf.task_default_queue_type = os.environ.get("QUEUE_TYPE", "classic")
+app.conf.task_queue_max_priority = int(os.environ.get("MAX_PRIORITY", "0")) or None
 
 
 def in_euros(key, euros):
