@@ -23,6 +23,8 @@ from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.raising.startup import Sign
 from peerupgrade.core.reasons import every_code
+from peerupgrade.integrations.backlog import Backlog
+from peerupgrade.integrations.workers import announce_sender, announce_worker
 from peerupgrade.runtime.node import internals_of
 from tests.acceptance.walk import WALKED, walks
 from tests.core.builders import member, record, snapshot
@@ -573,6 +575,19 @@ async def test_requests_fail(walk):
         internals_of(walk.nodes["a"]).work.count_job("task charge", 500)
     await walk.obey("requests_fail", command="bake end")
     await walk.data_is("2.0")
+
+
+@walks("no_worker")
+async def test_no_worker(walk):
+    await walk.form("a", bake_s=3600.0)
+    node = walk.nodes["a"]
+    backlog = Backlog(node)
+    announce_sender(node, backlog)
+    await backlog.add("1.0")
+    node.installed_changed("2.0")
+    await walk.blocked("no_worker", "", "start a worker with 2.0")
+    announce_worker(node, backlog)
+    await walk.freed("no_worker", "")
 
 
 @walks("still_starting")

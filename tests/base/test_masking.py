@@ -41,7 +41,6 @@ from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.events import EventName
 from peerupgrade.errors import ConfigError, PeerUpgradeError, UnknownMemberError
 from peerupgrade.integrations import taskiq
-from peerupgrade.integrations.celery import records
 from peerupgrade.integrations.django import post_deploy
 from peerupgrade.integrations.sql import database
 from peerupgrade.runtime.driving import cleaning, event_log
@@ -260,13 +259,6 @@ async def the_error_of_a_django_database():
     failing = AsyncMock(side_effect=post_deploy.DatabaseError(TEXT))
     with patch.object(post_deploy, "in_database_thread", failing):
         return await logged_during(post_deploy.PostDeploy.prepare(deploy, None))
-
-
-@case(records)
-async def the_store_failure_in_a_warning_about_a_celery_task():
-    node = MagicMock(**{"_internals.membership.store_failure": TEXT})
-    outcome = await records.Records(node, MagicMock())._perform(records._Write(version="1.0"))
-    return outcome.problem
 
 
 @case(taskiq)

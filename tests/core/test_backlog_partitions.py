@@ -4,12 +4,13 @@ from itertools import count
 
 from msgspec import msgpack
 
-from peerupgrade.core.data.open_jobs import JobGroup, backlog_count
+from peerupgrade.core.data.open_jobs import JobGroup, backlog_count, is_older_job, schedule_key
 from peerupgrade.core.data.partition_requests import execute_dialogue
-from peerupgrade.core.messages.replies import Failed, JobsCounted, View, Written
+from peerupgrade.core.messages.replies import Failed, JobsCounted, Stale, View, Written
 from peerupgrade.core.messages.requests import CountJobs, EndJob, OpenJob, ReadRecord, TrackJobs
 from peerupgrade.core.model.record import Repartition
-from tests.core.builders import record
+from peerupgrade.core.model.schemes import PEP440
+from tests.core.builders import V, record
 
 PARTED = record(layout=2, partitions=2)
 OLD, NEW = msgpack.encode("1.0"), msgpack.encode("2.0")
@@ -61,3 +62,27 @@ def test_a_job_ends_only_after_its_follower_is_recorded():
     changes = (OpenJob(here, OLD), OpenJob(there, OLD), EndJob(here))
     assert execute_dialogue(TrackJobs("jobs", changes), PARTED, answer) == Written((1, 2, 3))
     assert sent == list(changes)
+
+
+def test_a_refusal_of_one_partition_is_the_reply():
+    request = TrackJobs("jobs", (OpenJob("key", OLD),))
+    assert execute_dialogue(request, record(), lambda _: Stale("acting")) == Stale("acting")
+
+
+def test_a_single_partition_is_asked_once_and_the_layout_must_be_confirmed():
+    one = JobsCounted(((OLD, "", 1, 1),), {OLD: 1})
+    assert counted(one, known=record(), newest=record()).groups == one.groups
+    answers = iter([one, Failed("no answer")])
+    reply = execute_dialogue(CountJobs("jobs"), record(), lambda _: next(answers))
+    assert reply == Failed("no answer")
+
+
+def test_schedules_and_foreign_records_are_no_jobs():
+    groups = ((OLD, schedule_key("mail from us", "1.0"), 1, 1), (b"", "", 3, 3))
+    count = backlog_count(JobsCounted(groups, {}))
+    assert (count.groups, count.schedules) == ((), (("mail from us", "1.0"),))
+
+
+def test_a_job_without_a_version_is_older_and_one_of_a_reverted_change_is_not():
+    versions = ("", "1.0", "2.0", "a reverted change")
+    assert [one for one in versions if is_older_job(PEP440.text, one, V("2.0"))] == ["", "1.0"]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.core.data.workers import takes_everything
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.model.holds import Hold
@@ -13,6 +14,7 @@ from peerupgrade.core.model.ways import Act
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.downgrade import obstacles
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
+from peerupgrade.core.rollout.rollback_command import StartDowngrade, rollout_obstacles
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 
@@ -162,3 +164,15 @@ def test_the_release_that_was_baking_at_the_kill_switch_is_not_taken_for_a_corre
     known = record("0.9", hold=Hold("ann", downgrade_note("1.0", ""), BEGAN_MS))
     first, *_ = find_blockers(snapshot(known, new(), now_ms=BEGAN_MS), BEGAN_MS)
     assert "deploy 0.9 or a corrected release" in first.remedy
+
+
+def test_only_a_worker_for_all_queues_makes_a_count_unnecessary():
+    assert takes_everything(snapshot(record(), with_backlog("a", "")), "jobs")
+    assert not takes_everything(snapshot(record(), with_backlog("a", "mail")), "jobs")
+
+
+@pytest.mark.parametrize("bake", [None, Bake(V("2.0"), 0, 1000)])
+def test_a_rollback_before_the_raise_says_how_to_keep_the_gate_closed(bake):
+    state = snapshot(record(bake=bake), new(ephemeral=True))
+    (obstacle,) = rollout_obstacles(state, StartDowngrade(V("1.0"), "ann"))
+    assert ("`peerupgrade hold` keeps it" in obstacle.evidence) == (bake is not None)

@@ -8,13 +8,17 @@ from peerupgrade.core.model.record import Bake, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.work import Tally, WorkNotes, WorkReport
+from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.bake import due_bake
 from peerupgrade.core.raising.blockers import all_blockers
+from peerupgrade.core.raising.decision_filter import may_allow_decision
 from peerupgrade.core.raising.undisturbed import blamed_members, failing_requests
 from peerupgrade.core.raising.work_notes import due_work_notes as notes_at
+from peerupgrade.core.raising.work_notes import is_noted
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from peerupgrade.core.rollout.timing import is_baking
 from tests.core.builders import NOW_MS, V, member, record, snapshot
+from tests.support.values import replace
 
 BAKE = Bake(V("2.0"), NOW_MS - 1000, NOW_MS)
 HAD_WORK = WorkNotes(active=V("1.0"))
@@ -107,6 +111,30 @@ def test_the_failures_of_a_stopping_process_are_kept_for_a_bake_time():
     assert not passes(node("b", charge(0, 2)), notes=notes)
     assert passes(node("b", charge(0, 2), installed="3.0"), notes=notes)
     assert not notes_at(snapshot(record(work=notes)), NOW_MS + 1000).departed
+
+
+def test_a_member_may_leave_only_once_the_cluster_has_noted_its_work():
+    def may_leave(one, **changes):
+        return is_noted(record(**changes), one.installed, one.process)
+
+    old, new = node("a", charge(0, 5), installed="1.0", worked=True), node("b", worked=True)
+    assert not may_leave(old)
+    assert not may_leave(old, work=HAD_WORK)
+    assert may_leave(old, work=due_work_notes(snapshot(record(), old)))
+    assert not may_leave(new, bake=BAKE)
+    assert may_leave(new, bake=BAKE, work=WorkNotes(baking=V("2.0")))
+    assert may_leave(member("without reports", "2.0"))
+    stopping = node("c", charge(0, 2))
+    stopping = replace(stopping, process=replace(stopping.process, is_closed=True))
+    assert not may_leave(stopping)
+    assert may_leave(stopping, work=due_work_notes(snapshot(record(), stopping)))
+
+
+def test_the_master_notes_new_work_at_once():
+    idle, busy = node("a", installed="1.0"), node("a", installed="1.0", worked=True)
+    assert may_allow_decision(snapshot(record(), idle), "a", busy)
+    decision = next_decision(snapshot(record(), busy), NOW_MS, MasterKnowledge())
+    assert (decision.kind, decision.record.work) == (DecisionKind.WORK_NOTED, HAD_WORK)
 
 
 def test_the_notes_are_bounded():

@@ -36,6 +36,7 @@ from peerupgrade.core.model.good_release import (
     is_too_late,
 )
 from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
@@ -245,7 +246,7 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
             flags = " --convert-back" if command.converts_back else ""
             way = fix(f"run `peerupgrade rollback {version}{flags} --wait`").before(way)
         evidence = ephemeral_text(names)
-        if version == record.acting and record.bake is not None and record.hold is None:
+        if version == record.acting and record.bake is not None and not holds_of(record):
             evidence += (
                 f"; {record.bake.version} is not active yet, but its bake time is running."
                 " `peerupgrade hold` keeps it from becoming active meanwhile"

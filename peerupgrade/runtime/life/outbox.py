@@ -22,7 +22,6 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.membership.serving import UNKNOWN
 from peerupgrade.core.messages.replies import Failed, Written
 from peerupgrade.core.messages.requests import EndJob, OpenJob, TrackJobs
@@ -110,7 +109,7 @@ class Outbox:
             _log.warning(
                 "The backlog %r cannot be updated now, so this process keeps its changes until"
                 " the store takes them: %s",
-                *(self._backlog, masked(problem)),
+                *(self._backlog, problem),
             )
             if not self._is_stopping:
                 name = f"updating the backlog {self._backlog!r}"

@@ -243,7 +243,8 @@ async def test_due_jobs_stop_the_bake_time_until_a_worker_is_a_member(shop):
         return any(code == "no_worker" for code, _ in await shop.blockers())
 
     async def goes_on():
-        return not node.status().record.bake_watch.is_stopped
+        watch = node.status().record.bake_watch
+        return watch is not None and not watch.is_stopped
 
     await shop.backlog.add("1.0")
     await shop.stop("a")
