@@ -1,8 +1,11 @@
 """What a `Backlog` costs: for each task that Celery sends, and for each count of the open jobs.
 
-Two applications send the same task to a Redis, each with a node in a thread, one with a backlog and
-one without. They take turns, so that other load on the machine affects both. So do the counts of a
+Two applications send the same task, each with a node in a thread, one with a backlog and one
+without. They take turns, so that other load on the machine affects both. So do the counts of a
 short backlog and of a long one.
+
+One Redis is both the broker and the store. It syncs each write to its file, which is first in
+memory and then on a disk.
 """
 
 from __future__ import annotations
@@ -24,16 +27,18 @@ ABOUT = "sending a Celery task with a backlog and without, and counting 1,000 an
 LASTS = "about 1 min"
 TAKES = ("trials",)
 GOALS = (Goal("send_of_plain", at_most=2.0), Goal("long_count_of_short", at_most=1.2))
-_ROUNDS, _CALLS = 100, 50
+_ROUNDS, _CALLS = 60, 50
 _JOBS = {"short_count": 1_000, "long_count": 100_000}
 _AT_ONCE = 500
 
 
 async def run(run: Run) -> Figures:
-    async with store_place("", on_disk=True) as store, store_place("") as broker:
-        figures = run.figures
-        figures |= await _sending(run, store.url, broker.url)
-        figures |= await _counting(run, store.url)
+    figures = run.figures
+    for on_disk, suffix in ((False, ""), (True, "_on_disk")):
+        async with store_place("", on_disk=on_disk) as place:
+            figures |= await _sending(run, place.url, suffix)
+    async with store_place("") as place:
+        figures |= await _counting(run, place.url)
     return figures
 
 
@@ -52,7 +57,7 @@ def _compared(run: Run, times: dict[str, list[float]], ratio: str) -> Figures:
     return {**noted, ratio: percentile([b / a for a, b in zip(base, other, strict=True)], 0.5)}
 
 
-async def _sending(run: Run, store: str, broker: str) -> Figures:
+async def _sending(run: Run, store: str, suffix: str) -> Figures:
     from celery import Celery
 
     from peerupgrade.integrations.celery import add_node
@@ -66,7 +71,7 @@ async def _sending(run: Run, store: str, broker: str) -> Figures:
     senders, times = {}, defaultdict[str, list[float]](list)
     async with AsyncExitStack() as stack:
         for name in ("plain_send", "send"):
-            app, node = stack.enter_context(Celery(broker=broker)), _node(store, name)
+            app, node = stack.enter_context(Celery(broker=store)), _node(store, name)
             backlog = Backlog(node) if name == "send" else None
             add_node(app, node, backlog)
             stack.push_async_callback(asyncio.to_thread, node.stop_thread)
@@ -75,10 +80,10 @@ async def _sending(run: Run, store: str, broker: str) -> Figures:
         rounds = run.trials(_ROUNDS)
         for _ in run.each(rounds, "sending"):
             for name, send in senders.items():
-                times[name].append(await asyncio.to_thread(took_us, send))
+                times[name + suffix].append(await asyncio.to_thread(took_us, send))
         assert backlog is not None
         await _expect(records_of(backlog), rounds * _CALLS)
-    return _compared(run, times, "send_of_plain")
+    return _compared(run, times, f"send_of_plain{suffix}")
 
 
 async def _counting(run: Run, store: str) -> Figures:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from uuid import uuid4
+from secrets import token_hex
 
 from msgspec import msgpack
 from msgspec.structs import replace
@@ -43,7 +43,7 @@ _PAGE = 500
 
 def new_key(job: str = "") -> str:
     """Return the key for the record of a new job, which its queue may know by the name `job`."""
-    return f"{uuid4().hex}:{job}" if job else uuid4().hex
+    return f"{token_hex(16)}:{job}" if job else token_hex(16)
 
 
 def ending(key: str, *, is_late: bool) -> EndJob:
