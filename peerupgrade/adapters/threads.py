@@ -22,7 +22,8 @@ from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor, wa
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from importlib import import_module
-from typing import Any, ParamSpec, TypeVar
+from queue import Empty, SimpleQueue
+from typing import Any, Generic, ParamSpec, TypeVar
 
 from peerupgrade.errors import ConfigError
 
@@ -179,6 +180,24 @@ def wait_done(future: Future[Any], timeout_s: float | None = None) -> None:
         waiting.settimeout(timeout_s)
         future.add_done_callback(wake)
         waiting.recv(1)
+
+
+class Mailbox(Generic[_T]):
+    """Passes one value from a thread to another, faster than a future does."""
+
+    def __init__(self) -> None:
+        self._queue = SimpleQueue[_T]()
+        self._future = Future[_T]() if has_green_threads() else None  # see `wait_done`
+        self.put = self._queue.put if self._future is None else self._future.set_result
+
+    def take(self, timeout_s: float) -> _T | None:
+        """Wait for the value, and return it; None if it has not come in time."""
+        if self._future is not None:
+            wait_done(self._future, timeout_s)
+            return self._future.result() if self._future.done() else None
+        with suppress(Empty):
+            return self._queue.get(timeout=timeout_s)
+        return None
 
 
 def result_of(future: Future[_T]) -> _T:

@@ -437,7 +437,7 @@ async def test_a_soft_time_limit_that_strikes_while_a_task_is_recorded_reaches_t
         raise SoftTimeLimitExceeded
 
     app = await shop.sender("2")
-    monkeypatch.setattr(records, "wait_done", strike)
+    monkeypatch.setattr(records.Mailbox, "take", strike)
     with pytest.raises(SoftTimeLimitExceeded):
         await send(app, "look", "interrupted")
     monkeypatch.undo()

@@ -12,13 +12,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from concurrent.futures import Future
 from contextlib import suppress
 
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from peerupgrade.adapters.threads import running_loop, wait_done
+from peerupgrade.adapters.threads import Mailbox, running_loop
 from peerupgrade.core.messages.requests import EndJob, OpenJob
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.integrations.backlog import Backlog, records_of
@@ -97,9 +96,9 @@ class Records:
         assert self._records is not None
         if self._is_child and self._relay is not None:
             return _ask_parent(self._relay, change, waits=waits)
-        confirmed = Future[int | None]()
+        confirmed = Mailbox[int | None]()
         try:
-            self._records.hand_over(change, confirmed.set_result if waits else None)
+            self._records.hand_over(change, confirmed.put if waits else None)
         except PeerUpgradeError as error:
             if not self._has_warned:
                 self._has_warned = True
@@ -107,8 +106,8 @@ class Records:
             return None
         # The node's own event loop cannot wait for itself.
         if waits and internals_of(self._node).connected.loop is not running_loop():
-            wait_done(confirmed, _WAIT_S)
-        return confirmed.result() if confirmed.done() else None
+            return confirmed.take(_WAIT_S)
+        return None
 
 
 def _ask_parent(relay: Relay, change: OpenJob | EndJob, *, waits: bool) -> int | None:

@@ -13,12 +13,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context
 from itertools import islice
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from msgspec.structs import replace
 
@@ -36,6 +37,8 @@ _AGAIN_S = 0.2
 _LAST_WAIT_S = 3.0  # how long a node that stops waits for the store
 _BATCH_MAX = 500
 _KEPT_MAX = 500_000  # about 150 MB
+# A sender is waiting, and another round of the event loop would add a tenth to that.
+_AT_ONCE: dict[str, Any] = {"eager_start": True} if sys.version_info >= (3, 12) else {}
 
 # It gets the stamp of the record, 0 if none was put, or None if the store has not confirmed yet.
 Confirm: TypeAlias = Callable[[int | None], object]
@@ -65,19 +68,16 @@ class Outbox:
         failure = self._connected.core.membership.store_failure
         if failure or self._is_behind or self._lost:
             self._fall_behind(failure)
-        if self._delivery is None:
-            self._delivery = loop.create_task(self._deliver(), context=Context())
+        if self._delivery is None or self._delivery.done():
+            self._delivery = asyncio.Task(self._deliver(), loop=loop, context=Context(), **_AT_ONCE)
 
     async def _deliver(self) -> None:
-        try:
-            while self._changes:
-                if problem := await self._deliver_batch():
-                    self._fall_behind(problem)
-                    await asyncio.sleep(_AGAIN_S)
-                elif self._is_behind and len(self._changes) <= _BATCH_MAX:
-                    self._catch_up()
-        finally:
-            self._delivery = None
+        while self._changes:
+            if problem := await self._deliver_batch():
+                self._fall_behind(problem)
+                await asyncio.sleep(_AGAIN_S)
+            elif self._is_behind and len(self._changes) <= _BATCH_MAX:
+                self._catch_up()
 
     async def _deliver_batch(self) -> str:
         """Send the oldest changes, and return why the store has not taken them, or ""."""
