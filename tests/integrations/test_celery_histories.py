@@ -40,6 +40,7 @@ pytestmark = [
 ]
 
 SEEDS = [int(seed) for seed in os.environ.get("HISTORY_SEEDS", "1,2").split(",")]
+IN_CI = pytest.mark.trial(ci=True)
 FAULTS = ("stall", "outage", "kill")
 
 
@@ -231,7 +232,9 @@ class History:
 @pytest.mark.parametrize(
     ("broker", "seed"),
     [
-        pytest.param(broker, seed, marks=pytest.mark.trial(ci=(broker, seed) == ("Redis", 1)))
+        pytest.param(
+            broker, seed, marks=IN_CI if (broker, seed) == ("Redis", 1) else pytest.mark.trial
+        )
         for broker in ("Redis", "RabbitMQ")
         for seed in SEEDS
     ],
