@@ -6,9 +6,9 @@ import socket
 import psutil
 import pytest
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.api import discovery
 from peerupgrade.cli import main
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio

@@ -18,8 +18,8 @@ from redis.asyncio import Redis
 
 from benchmarks.containers import Host
 from peerupgrade import Client
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
+from tests.support.ports import free_port
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio

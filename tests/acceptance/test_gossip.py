@@ -11,12 +11,12 @@ from urllib.parse import urlsplit
 import pytest
 import pytest_asyncio
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.cli import main
 from peerupgrade.errors import ExitCode
 from tests.acceptance.agents import eventually
+from tests.support.ports import free_port
 from tests.support.proxy import Proxy, Way
 
 pytestmark = pytest.mark.asyncio

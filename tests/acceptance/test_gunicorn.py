@@ -8,9 +8,9 @@ from urllib.request import urlopen
 import pytest
 import pytest_asyncio
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
 from peerupgrade.testing.child import Child
+from tests.support.ports import free_port
 from tests.support.waiting import eventually, until_in_thread
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.trial]

@@ -13,10 +13,10 @@ import pytest_asyncio
 import yaml
 from aiohttp import web
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.cli import main
 from peerupgrade.errors import ExitCode
 from tests.support.kubernetes_api import MANIFEST, KubernetesApi
+from tests.support.ports import free_port
 from tests.support.waiting import eventually, until
 
 NAMES = ("myapp-0", "myapp-1", "myapp-2")

@@ -11,8 +11,8 @@ import pytest
 from pymongo import AsyncMongoClient
 from pymongo.errors import PyMongoError
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
+from tests.support.ports import free_port
 from tests.support.programs import program
 from tests.support.waiting import eventually
 

@@ -14,8 +14,8 @@ import pytest
 from aiohttp import ClientError, ClientSession, ClientTimeout
 
 from benchmarks.load import Load
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
+from tests.support.ports import free_port
 from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.asyncio

@@ -11,9 +11,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
 from tests.acceptance.agents import eventually
+from tests.support.ports import free_port
 from tests.support.system import all_processes
 
 pytestmark = [

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from benchmarks.load import Load
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
+from tests.support.ports import free_port
 from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.asyncio

@@ -22,11 +22,11 @@ import pytest
 from redis.asyncio import Redis
 
 from benchmarks.load import Load
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.errors import ExitCode
 from tests.acceptance.agents import eventually
 from tests.releases.next_level import make_next_level
+from tests.support.ports import free_port
 from tests.support.releases import running
 from tests.support.waiting import until
 

@@ -8,10 +8,10 @@ from contextlib import asynccontextmanager
 import pytest
 
 from benchmarks.load import Load, under_load
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
 from tests.acceptance.agents import eventually
 from tests.support.activation import RUN_ACTIVATED
+from tests.support.ports import free_port
 
 pytestmark = [
     pytest.mark.asyncio,

@@ -20,11 +20,11 @@ from redis.exceptions import ConnectionError as NotThereError
 from redis.exceptions import ReadOnlyError, RedisError
 
 from benchmarks.load import Load
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.errors import ExitCode
 from tests.acceptance.agents import eventually
+from tests.support.ports import free_port
 
 EXAMPLE = Path(__file__).parents[1] / "examples" / "valkey"
 CLIENTS = 4

@@ -7,9 +7,9 @@ from contextlib import suppress
 
 import pytest
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.listening import ListeningSockets
 from peerupgrade.errors import ConfigError
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the kernel of Linux chooses")
 

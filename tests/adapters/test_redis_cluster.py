@@ -5,7 +5,6 @@ import time
 
 import pytest
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.preflight import preflight
 from peerupgrade.errors import ConfigError, UnavailableError
@@ -19,6 +18,7 @@ from tests.adapters.topologies import (
     port_of,
     run_id,
 )
+from tests.support.ports import free_port
 from tests.support.servers import on_every_server
 
 

@@ -9,7 +9,6 @@ import time
 
 import pytest
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError, redis_errors
 from peerupgrade.adapters.redis.link import Access, RedisLink
 from peerupgrade.adapters.redis.preflight import ServerFacts, ServerProblem, preflight, problems
@@ -25,6 +24,7 @@ from tests.adapters.topologies import (
     started,
 )
 from tests.support.authority import own_authority
+from tests.support.ports import free_port
 from tests.support.server import answering, greet
 from tests.support.servers import on_every_server
 

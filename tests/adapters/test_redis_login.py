@@ -8,9 +8,9 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 
 from peerupgrade import Node, PeerUpgradeError, Settings
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.binary import find_server
 from tests.adapters import topologies
+from tests.support.ports import free_port
 from tests.support.server import HELLO, answering
 
 SECRET = "hunter2-8d1f"

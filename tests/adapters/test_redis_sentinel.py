@@ -9,7 +9,6 @@ import time
 
 import pytest
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.redis.preflight import preflight
 from peerupgrade.errors import ConfigError, UnavailableError
 from tests.adapters.topologies import (
@@ -28,6 +27,7 @@ from tests.adapters.topologies import (
     watched_with_a_replica,
 )
 from tests.support.operator_client import operator_client
+from tests.support.ports import free_port
 from tests.support.servers import on_every_server
 from tests.support.waiting import eventually
 

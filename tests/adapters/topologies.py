@@ -7,13 +7,13 @@ import socket
 import subprocess
 import time
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.preflight import preflight
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.errors import ConfigError
 from tests.support.operator_client import operator_client
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 PATIENCE_S = 30.0

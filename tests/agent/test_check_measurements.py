@@ -9,12 +9,12 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.agent.probes.check_measurements import upgrade_checks
 from peerupgrade.core.model.checks import Check, Sample
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.upgrade_checks import UpgradeChecks
+from tests.support.ports import free_port
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio

@@ -10,13 +10,13 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.notifying.chat_text import literal
 from peerupgrade.agent.notifying.notification_senders import _fields, notifying
 from peerupgrade.core.explain.notifications import Notification
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.operators.receivers import ReceiverError
+from tests.support.ports import free_port
 from tests.support.values import replace
 
 HELD = Notification(id="7-0", event="held", text="held (closing)", by="ann", at_ms=86_400_000)

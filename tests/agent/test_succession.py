@@ -10,7 +10,6 @@ import psutil
 import pytest
 
 from benchmarks.load import Load
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.agent.commands.missing_programs import missing_programs
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.program.supervisor import Supervisor
@@ -19,6 +18,7 @@ from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from tests.agent.test_supervisor import Away
 from tests.support.activation import RUN_ACTIVATED
+from tests.support.ports import free_port
 from tests.support.system import all_processes
 from tests.support.waiting import eventually, until
 

@@ -8,8 +8,8 @@ from contextlib import suppress
 
 from redis.asyncio import Redis
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.binary import find_server
+from tests.support.ports import free_port
 
 _NODE_TIMEOUT_MS = 1500
 _CONFIG = """

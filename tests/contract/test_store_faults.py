@@ -13,7 +13,6 @@ import psutil
 import pytest
 from redis.exceptions import RedisError
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.memory import MemoryCluster
 from peerupgrade.adapters.redis.keys import Keys
@@ -50,6 +49,7 @@ from tests.adapters import topologies
 from tests.contract.test_lock import answered
 from tests.guide.blocks import blocks
 from tests.support.operator_client import operator_client
+from tests.support.ports import free_port
 from tests.support.replication import until_replicated
 from tests.support.shims import IS_ANONYMOUS, needs_identity
 from tests.support.store_link import link_to

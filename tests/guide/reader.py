@@ -4,16 +4,15 @@ import os
 import re
 import select
 import signal
-import socket
 import subprocess
 import sys
 import time
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
 
-from peerupgrade.adapters.embedded.address import free_port
+from tests.support.ports import free_digits, free_port
 from tests.support.system import all_processes
 
 # These run until they are stopped, so each gets a terminal of its own.
@@ -37,6 +36,8 @@ _SHORTER = {
 }
 # A node that starts slowly says what it waits for. A page cannot show when that happens.
 _EMBEDDING = re.compile(r"python3? (shop|aiohttp_app|chat)\.py")
+# The shell reports a job that a signal has ended during whichever command happens to come next.
+_JOB_ENDED = re.compile(r"^\[\d+\][-+ ] +Terminated .*\n", re.MULTILINE)
 _COMMAND_S = 600  # only a command that hangs takes so long
 _AGAIN_S = 0.3
 _ATTENTION = re.compile("5: (command )?peerupgrade")  # for example `why` while there are blockers
@@ -44,17 +45,6 @@ _START = """
 set -m
 trap 'echo "$?: $BASH_COMMAND" >>failed' ERR
 """
-
-
-def _free_digits():
-    """Return the digits that three free ports have in common, which end with 1, 2 and 3."""
-    while True:
-        digits = str(free_port())[:-1]
-        with suppress(OSError), ExitStack() as stack:
-            for last in "123":
-                listening = stack.enter_context(socket.socket())
-                listening.bind(("127.0.0.1", int(digits + last)))
-            return digits
 
 
 class Reader:
@@ -80,7 +70,7 @@ class Reader:
             "PEERUPGRADE_LOCK_TTL_S": "1.5",
         }
         self._ports = {  # of services on this machine
-            "800": _free_digits(),
+            "800": free_digits(),
             "6390": str(free_port()),
             "6379": str(free_port()),
             "6380": str(free_port()),
@@ -160,7 +150,7 @@ class Reader:
         self._shell.stdin.flush()
         ended, _, _ = select.select([self._status], [], [], _COMMAND_S)
         self._output.seek(begin)
-        printed = self._output.read()
+        printed = _JOB_ENDED.sub("", self._output.read())
         assert ended, f"{text} does not end; it has printed:\n{printed}"
         os.read(self._status, 1)
         return printed
@@ -177,7 +167,11 @@ class Reader:
                 printed = self._type(command)
         else:
             printed = self.run(_EMBEDDING.sub(r"\g<0> 2>>notices.log", command))
-        assert wanted.fullmatch(printed.strip()), f"{command} prints:\n{printed}"
+        assert wanted.fullmatch(printed.strip()), f"{command} prints:\n{printed}\n{self._state()}"
+
+    def _state(self):
+        """Describe the programs in the background, one of which may have failed long before."""
+        return self._type(f"jobs; tail -v -n 40 {self.directory}/*.log {self.directory}/*.out")
 
     def _run_in_own_terminal(self, command):
         """Start a command that does not end; one that has the same name is stopped first."""

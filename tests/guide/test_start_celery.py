@@ -19,12 +19,12 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.testing.child import Child
 from tests.guide.blocks import GUIDE, blocks
 from tests.guide.reader import Reader
 from tests.guide.starters import append, edit, prose, quoted_from
+from tests.support.ports import free_port
 from tests.support.rabbitmq import rabbitmq
 from tests.support.waiting import eventually, until
 

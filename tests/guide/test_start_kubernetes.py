@@ -17,13 +17,13 @@ import aiohttp
 import pytest
 
 from peerupgrade import __version__
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from tests.guide.blocks import blocks
 from tests.guide.reader import Reader
 from tests.guide.starters import append, edit, prose, quoted_from
 from tests.guide.test_start_celery import variables_of_the_image
 from tests.support.control_plane import ControlPlane
+from tests.support.ports import free_port
 from tests.support.programs import program
 from tests.support.waiting import until
 

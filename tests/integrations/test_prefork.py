@@ -10,9 +10,9 @@ import psutil
 import pytest
 
 import peerupgrade
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.integrations.prefork import worker_settings
 from tests.support.guide import programs
+from tests.support.ports import free_port
 from tests.support.waiting import eventually
 
 SERVERS = {

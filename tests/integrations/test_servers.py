@@ -27,10 +27,10 @@ import pytest_asyncio
 from redis import Redis
 
 from peerupgrade import Node, Settings
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.guide import page
 from tests.support.guide import programs
+from tests.support.ports import free_port
 from tests.support.process import send_signal
 from tests.support.programs import PROGRAMS, program
 from tests.support.proxy import Proxy

@@ -9,12 +9,12 @@ import pytest_asyncio
 import redis
 
 from peerupgrade import ConfigError, Node, PeerUpgradeError, Settings, UnavailableError
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.binary import find_server
 from peerupgrade.adapters.redis.client import StoreClient
 from tests.adapters import topologies
 from tests.adapters.topologies import PASSWORD, link_to, port_of
 from tests.support.operator_client import operator_client
+from tests.support.ports import free_port
 from tests.support.proxy import Proxy
 from tests.support.waiting import WAIT_S, eventually, until
 

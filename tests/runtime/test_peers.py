@@ -11,9 +11,9 @@ import msgspec
 import pytest
 
 from peerupgrade import ConfigError, Node, Settings, UnavailableError
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.core.messages.replies import Failed
+from tests.support.ports import free_port
 from tests.support.waiting import WAIT_S, eventually, until
 
 CACHE = Path(__file__).parents[1] / "examples/peers/peer_cache.py"

@@ -11,7 +11,6 @@ import pytest_asyncio
 import redis
 
 from peerupgrade import PeerUpgradeError
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.binary import find_server
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.core.messages.replies import Failed
@@ -20,6 +19,7 @@ from tests.adapters import topologies
 from tests.adapters.topologies import PASSWORD, connected, link_to, port_of
 from tests.runtime.test_failovers import ASKS, made, run, warnings
 from tests.support.operator_client import operator_client
+from tests.support.ports import free_port
 from tests.support.proxy import Proxy
 from tests.support.servers import on_every_server
 from tests.support.waiting import eventually, until

@@ -27,9 +27,9 @@ from lightkube.models.meta_v1 import ObjectMeta
 from lightkube.resources.core_v1 import Node, Pod, Secret
 from lightkube.resources.discovery_v1 import EndpointSlice
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.testing.child import Child
 from tests.support.kubelet import PodBinding
+from tests.support.ports import free_port
 
 _POLL_S = 0.3
 _BACK_OFF_S = 5

@@ -7,8 +7,8 @@ import os
 import secrets
 import subprocess
 
-from peerupgrade.adapters.embedded.address import free_port
 from tests.support.certificates import write_certificate
+from tests.support.ports import free_port
 from tests.support.programs import program
 from tests.support.waiting import eventually
 

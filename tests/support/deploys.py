@@ -17,7 +17,7 @@ from itertools import count
 import aiohttp
 
 from benchmarks.load import Load
-from peerupgrade.adapters.embedded.address import free_port
+from tests.support.ports import free_port
 from tests.support.waiting import WAIT_S, eventually, until, until_in_thread
 
 

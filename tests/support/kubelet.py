@@ -22,7 +22,7 @@ from lightkube.models.meta_v1 import ObjectMeta
 from lightkube.resources.core_v1 import Binding, Node, Pod, Secret
 from lightkube.resources.discovery_v1 import EndpointSlice
 
-from peerupgrade.adapters.embedded.address import free_port
+from tests.support.ports import free_port
 from tests.support.waiting import eventually, until
 
 _POLL_S = 0.2

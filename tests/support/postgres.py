@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from peerupgrade.adapters.embedded.address import free_port
+from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
 

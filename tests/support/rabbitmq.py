@@ -4,8 +4,8 @@ import os
 import socket
 from contextlib import asynccontextmanager
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.testing.child import Child
+from tests.support.ports import free_port
 from tests.support.programs import program
 from tests.support.waiting import until
 

@@ -12,9 +12,9 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from tests.support.guide import programs
+from tests.support.ports import free_port
 from tests.support.waiting import eventually
 
 # Each process writes what it hears into a file of its own.

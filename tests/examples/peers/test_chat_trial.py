@@ -15,8 +15,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from peerupgrade.adapters.embedded.address import free_port
 from tests.support.guide import programs
+from tests.support.ports import free_port
 from tests.support.process import popen
 from tests.support.waiting import until
 

@@ -19,8 +19,8 @@ from pathlib import Path
 import aiohttp
 from sqlalchemy import NullPool, create_engine, inspect, text
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from tests.support.ports import free_port
 from tests.support.postgres import postgres
 
 NODES = ("n1", "n2", "n3", "n4", "n5")

@@ -10,7 +10,7 @@ import pytest
 import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from peerupgrade.adapters.embedded.address import free_port
+from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
 PGBOUNCER = "/usr/sbin/pgbouncer"

@@ -10,7 +10,6 @@ from uuid import uuid4
 import pytest
 import sqlalchemy as sa
 
-from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.testing.upgradetest.database.changes import changed_definitions, lost_rows
 from peerupgrade.testing.upgradetest.database.keys import changed_keys
 from peerupgrade.testing.upgradetest.database.locations import (
@@ -22,6 +21,7 @@ from peerupgrade.testing.upgradetest.database.schema import UniqueKey
 from peerupgrade.testing.upgradetest.database.sqlite import read_sqlite
 from peerupgrade.testing.upgradetest.result import NotTestedError
 from tests.integrations.sql.conftest import Project
+from tests.support.ports import free_port
 from tests.support.postgres import IS_INSTALLED, postgres
 from tests.support.programs import program
 from tests.support.waiting import wait_until
