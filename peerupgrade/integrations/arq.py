@@ -34,7 +34,7 @@ from peerupgrade.errors import PeerUpgradeError, RefusedError, SuspendedError
 from peerupgrade.integrations.attempts import Attempt
 from peerupgrade.integrations.backlog import Backlog, guard_job, records_of, wait_to_begin_job
 from peerupgrade.integrations.job_records import KEY, VERSION, new_key
-from peerupgrade.integrations.misfits import DELAY_S, Misfits, can_take
+from peerupgrade.integrations.misfits import DELAY_S, Misfits, can_take, release_header
 from peerupgrade.integrations.offspring import (
     RunningJob,
     running_job,
@@ -107,6 +107,7 @@ class NodeJobs:
             if sent_under is None:
                 sent_under = version_of_offspring(self._node, version)
             headers = options[_HEADERS] = {VERSION: sent_under}
+            headers.update(release_header(self._node, headers))
             if self._backlog is not None:
                 records, key = records_of(self._backlog), new_key(job_id)
                 due_in_s = _due_in_s(options)
@@ -171,14 +172,17 @@ class NodeJobs:
             version = self._misfits.version_of(
                 headers, lambda: name in known and can_take(known[name], [{}, *job["a"]], kwargs)
             )
-            return job if version is None else job | {"f": _MISFIT, "a": (name, headers), "k": {}}
+            diverted = {"f": _MISFIT, "a": (name, version, headers), "k": {}}
+            return job if version is None else job | diverted
 
         settings.job_deserializer = read_and_divert
         put_back: Any = self._put_back
         settings.functions.append(func(put_back, name=_MISFIT, max_tries=sys.maxsize))
 
-    async def _put_back(self, context: _Context, name: str, headers: dict[str, str]) -> None:
-        redis, version = context["redis"], headers[VERSION]
+    async def _put_back(
+        self, context: _Context, name: str, version: str, headers: dict[str, str]
+    ) -> None:
+        redis = context["redis"]
         await _return_try(context)
         try:
             is_unwanted = await is_discarded(redis, name, version)

@@ -32,6 +32,7 @@ from peerupgrade.runtime.life.states import State
 from peerupgrade.runtime.node import Node, internals_of
 
 VERSION = "peerupgrade-version"  # header with the version that a job was made under
+RELEASE = "peerupgrade-release"  # header with its sender's release, if that is another version
 KEY = "peerupgrade-key"  # header with the key of its record
 LATE = "peerupgrade-late"  # header of a job that was sent before the store had its record
 

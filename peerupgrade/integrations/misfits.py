@@ -17,9 +17,9 @@ from math import inf
 from typing import Any
 
 from peerupgrade.base.wording.foreign_text import clean_text
-from peerupgrade.core.data.put_back import must_put_back
+from peerupgrade.core.data.put_back import other_release, sending_release
 from peerupgrade.core.model.member import PutBackJobs
-from peerupgrade.integrations.job_records import VERSION
+from peerupgrade.integrations.job_records import RELEASE, VERSION
 from peerupgrade.runtime.node import Node, internals_of
 
 _log = logging.getLogger("peerupgrade")
@@ -38,13 +38,15 @@ class Misfits:
         self._warned_s: dict[PutBackJobs, float] = {}
 
     def version_of(self, headers: Mapping[str, Any], fits: Callable[[], bool]) -> str | None:
-        """Return the version of a job if it is a misfit, or else None."""
-        version, internals = headers.get(VERSION), self._internals
-        if isinstance(version, str) and must_put_back(
-            self._node.scheme.text, version, internals.lowest, internals.installed, fits
-        ):
-            return version
-        return None
+        """Return the release that a job was made for if it is a misfit, or else None.
+
+        `fits` tells whether the worker knows the job's name, and can take its arguments. It is not
+        called for a supported job, so ordinary jobs cost nothing.
+        """
+        scheme, own = self._node.scheme.text, self._internals
+        sent_under, sent_by = _text(headers, VERSION), _text(headers, RELEASE)
+        version = other_release(scheme, sent_under, sent_by, own.lowest, own.installed)
+        return None if version is None or fits() else version
 
     def note(self, job_id: str, name: str, version: str, discard: str) -> float:
         """Count a misfit, and return the seconds for which it must wait before it is put back.
@@ -57,11 +59,23 @@ class Misfits:
         if now_s >= self._warned_s.get(kind, -inf) + _WARN_AGAIN_S:
             self._warned_s[kind] = now_s
             _log.warning(
-                "The job %s[%s] is put back: it was sent under %s, and the release %s does not know"
-                " its name or cannot take its arguments. peerupgrade why counts such jobs.",
+                "The job %s[%s] is put back: it was made for the release %s, and the release %s"
+                " does not know its name or cannot take its arguments. peerupgrade why counts such"
+                " jobs.",
                 *(name, job_id, version, self._internals.installed),
             )
         return delay_after(self._internals.application.put_backs.note(job_id, kind, now_s))
+
+
+def release_header(node: Node, headers: Mapping[str, Any]) -> dict[str, str]:
+    """Return what to add to the headers of an outgoing job, so that older workers put it back."""
+    installed = internals_of(node).installed
+    release = sending_release(node.scheme.text, _text(headers, RELEASE), installed)
+    return {} if release == headers.get(VERSION) else {RELEASE: release}
+
+
+def _text(headers: Mapping[str, Any], name: str) -> str:
+    return value if isinstance(value := headers.get(name), str) else ""
 
 
 def delay_after(since_s: float) -> float:

@@ -37,6 +37,7 @@ from peerupgrade.integrations.backlog import (
     headers_of_new_job,
 )
 from peerupgrade.integrations.job_records import KEY, VERSION
+from peerupgrade.integrations.misfits import release_header
 from peerupgrade.integrations.offspring import RunningJob, running_job, version_to_keep
 from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_stream
 from peerupgrade.integrations.taskiq_put_back import PutBack
@@ -165,6 +166,7 @@ class NodeMiddleware(TaskiqMiddleware):
         ):
             message.labels[VERSION] = kept
         message.labels.update(await self._labels(message.labels, delay_s))
+        message.labels.update(release_header(self._node, message.labels))
         return message
 
     @asynccontextmanager
@@ -183,11 +185,11 @@ class NodeMiddleware(TaskiqMiddleware):
                 version = labels.get(VERSION, operating)
                 if self._backlog is not None:
                     await self._backlog.add_schedule(task, version)
-                yield {VERSION: version}
+                yield {VERSION: version} | release_header(self._node, {VERSION: version})
             return
         added = await self._labels(labels, seconds_until(at))
         try:
-            yield added
+            yield added | release_header(self._node, labels | added)
         except BaseException:
             await self.unschedule(added)
             raise

@@ -2,7 +2,12 @@
 
 import pytest
 
-from peerupgrade.core.data.put_back import must_put_back, offspring_version, put_back_warnings
+from peerupgrade.core.data.put_back import (
+    offspring_version,
+    other_release,
+    put_back_warnings,
+    sending_release,
+)
 from peerupgrade.core.model.member import ProcessReport, PutBackJobs
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.runtime.program.put_backs import PutBacks
@@ -11,16 +16,31 @@ from tests.core.builders import member
 V = PEP440.parse
 
 
-@pytest.mark.parametrize("fits", [True, False])
 @pytest.mark.parametrize(
-    ("sent_under", "is_supported"),
-    [("1", False), ("2", True), ("3", True), ("4", False), ("reverted", False), ("", True)],
+    ("sent_under", "sent_by", "expected"),
+    [
+        *((supported, "", None) for supported in ("2", "3", "")),
+        *((other, "", other) for other in ("1", "4", "reverted")),
+        ("2", "3", None),
+        ("3", "4", "4"),  # a forgotten gate, or a new task in an old chain
+        ("", "4", "4"),  # a script that has not started its node
+        ("3", "reverted", "reverted"),
+        ("4", "5", "5"),
+        ("4", "3", "4"),  # this release has retried a newer job
+        ("1", "3", "1"),
+    ],
 )
-def test_only_a_job_of_another_release_that_does_not_fit_is_put_back(
-    sent_under, is_supported, fits
+def test_a_job_is_for_another_release_if_its_version_or_its_sender_is(
+    sent_under, sent_by, expected
 ):
-    is_put_back = must_put_back(PEP440.text, sent_under, V("2"), V("3"), lambda: fits)
-    assert is_put_back == (not is_supported and not fits)
+    assert other_release(PEP440.text, sent_under, sent_by, V("2"), V("3")) == expected
+
+
+@pytest.mark.parametrize(
+    ("earlier", "expected"), [("", "3"), ("2", "3"), ("4", "4"), ("reverted", "reverted")]
+)
+def test_a_job_names_the_newest_release_that_has_written_it(earlier, expected):
+    assert sending_release(PEP440.text, earlier, V("3")) == expected
 
 
 @pytest.mark.parametrize(
@@ -47,7 +67,7 @@ def worker(name, version, count):
 def test_jobs_that_pass_several_workers_are_counted_once():
     assert [*put_back_warnings(PEP440.text, [worker("a", "4", 5), worker("b", "4", 3)])] == [
         (
-            "a and b cannot run 'export' as it was sent under 4, and put back at least 5 jobs",
+            "a and b cannot run 'export' as the release 4 sends it, and put back at least 5 jobs",
             "to run them, start a worker with the release 4. To discard them, run: it",
         )
     ]

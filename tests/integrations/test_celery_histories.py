@@ -86,7 +86,9 @@ class History:
         with app.node.guard_sync():
             forms = [("charge", {"euros": 1})]
             if app.node.is_active("2", fallback=False):
-                forms = [("charge", {"cents": 100}), ("export", {})]
+                forms = [("charge", {"cents": 100})]
+            if app.node.settings.installed == "2":  # it has forgotten the gate for this task
+                forms.append(("export", {}))
             task, arguments = self.rng.choice(forms)
             # Some jobs keep retrying until the next event is over, and some until a later one.
             awaited = self.rng.choice(["", "", f"era {self.era + 1}", f"era {self.era + 3}"])
@@ -122,13 +124,15 @@ class History:
         self.workers[name] = child
 
     async def install(self, release):
-        """Replace the worker and the sender, with jobs in between."""
+        """Replace the sender and the worker, with jobs before and after each step."""
         self.release, earlier = release, list(self.workers)
-        await self.start_worker()
         if self.app is not None:
             await self.send()
             await asyncio.to_thread(self.app.node.stop_thread)
         self.app = await self.shop.sender(release)
+        await self.send()
+        await self.start_worker()
+        await self.send()
         for name in earlier:
             child = self.workers.pop(name)
             child.signal(signal.SIGTERM)

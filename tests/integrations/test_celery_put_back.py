@@ -89,7 +89,7 @@ async def test_an_old_worker_keeps_newer_tasks_and_does_the_others(
 
     old = await worker(shop, "1", f"-P {pool}", variables=variables)
     await shop.seen("fits")
-    why = await until_why_says(shop, "sent under 2, and puts back at least 62 jobs")
+    why = await until_why_says(shop, "the release 2 sends it, and puts back at least 62 jobs")
     assert "start a worker with the release 2" in why
     await send(shop.app(), "look", "behind them", queue=new.amqp.queues["celery"])
     await shop.seen("behind them")
@@ -100,6 +100,40 @@ async def test_an_old_worker_keeps_newer_tasks_and_does_the_others(
     assert await shop.seen("unknown", "id", "retries") == ("kept", 2)
     assert protocol == 1 or await shop.seen("unknown", "own") == ("x",)
     assert {len(shop.lines(key)) for key in later} == {1}
+
+
+async def test_tasks_that_a_new_release_sends_without_a_gate_wait_for_its_workers(shop):
+    old = await worker(shop, "1")
+    new = await shop.sender("2")
+    await send(new, "export", "unknown")
+    await asyncio.to_thread(new.send_task, "charge", ["cents"], {"cents": 1}, ignore_result=True)
+    # The old worker runs the first task, and sends the second one by its name.
+    await send(new, "look", "first", link=new.signature("export", ["second"], immutable=True))
+    assert await shop.seen("first", "sent") == ("1",)
+    await until(lambda: "unregistered" in old.text() or old.text().count("is put back") == 2)
+    assert "unregistered" not in old.text()
+    await until_why_says(shop, "'export' as the release 2 sends it, and puts back at least 2 jobs")
+
+    await worker(shop, "2")
+    await until(lambda: all(map(shop.lines, ["unknown", "cents", "second"])))
+
+
+@trial
+async def test_a_new_task_that_replaces_an_old_one_survives_a_rollback(shop):
+    old = await shop.sender("1")
+    await send(old, "plan", "replacement")
+    await asyncio.to_thread(old.node.stop_thread)
+    new = await worker(shop, "2")
+    await until(lambda: "ignored" in new.text())
+    new.signal(signal.SIGTERM)
+    await new.process.wait()
+    await shop.ask("rollback", "1", "--yes")
+
+    restored = await worker(shop, "1", "-Q later")
+    await until(lambda: "unregistered" in restored.text() or "is put back" in restored.text())
+    assert "unregistered" not in restored.text()
+    await worker(shop, "2", "-Q later")
+    await shop.seen("replacement")
 
 
 @trial

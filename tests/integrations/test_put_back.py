@@ -16,6 +16,7 @@ from taskiq import Context, TaskiqDepends
 from taskiq.api import run_receiver_task
 from taskiq.kicker import AsyncKicker
 
+from peerupgrade import Node
 from peerupgrade.integrations import arq as arq_integration
 from peerupgrade.integrations import misfits
 from peerupgrade.integrations.job_records import VERSION
@@ -24,6 +25,7 @@ from peerupgrade.runtime.node import internals_of
 from tests.integrations import test_brokers
 from tests.integrations.test_brokers import make_node
 from tests.support.packages import offered
+from tests.support.values import replace
 from tests.support.waiting import WAIT_S, eventually, until
 
 pytestmark, store = pytest.mark.asyncio, test_brokers.store
@@ -91,6 +93,33 @@ async def test_taskiq(store, tmp_path, kind, caplog):
     assert sorted(done) == ["new cents", "new unknown", "old fits"]
 
 
+def newer_than(node):
+    state_dir = f"{node.settings.state_dir}/sender"
+    return Node(replace(node.settings, name="sender", installed="2.0", state_dir=state_dir))
+
+
+@pytest.mark.parametrize("is_scheduled", [False, True])
+async def test_taskiq_keeps_a_job_that_a_new_release_sends_without_a_gate(
+    store, tmp_path, is_scheduled
+):
+    node, _ = make_node(store, tmp_path)
+    sender, old, new = newer_than(node), *(taskiq_redis.ListQueueBroker(store) for _ in range(2))
+    old.add_middlewares(NodeMiddleware(node))
+    new.add_middlewares(middleware := NodeMiddleware(sender))
+    async with running(run_receiver_task(old, run_startup=True)):
+        await until(lambda: node.operating == "1.0")
+        async with sender:
+            if is_scheduled:  # a scheduler with the old release sends the stored labels
+                async with middleware.scheduling("export", {}, None) as labels:
+                    await AsyncKicker("export", old, labels).kiq()
+            else:
+                await AsyncKicker("export", new, {}).kiq()
+            await until(lambda: reported(node))
+            assert (node.operating, reported(node)["export"].version) == ("1.0", "2.0")
+    await old.shutdown()
+    await new.shutdown()
+
+
 async def test_an_unknown_taskiq_job_of_a_supported_version_leaves_no_record(store, tmp_path):
     (node, backlog), broker = make_node(store, tmp_path), taskiq_redis.ListQueueBroker(store)
     broker.add_middlewares(NodeMiddleware(node, backlog))
@@ -130,7 +159,11 @@ async def test_arq(store, tmp_path, caplog):
     await redis.enqueue_job("charge", "fits", **newer)
     old = Worker(**get_kwargs(Old))
     async with running(old.main()):
-        await until(lambda: done and len(reported(node)) == 3 and old.jobs_retried > 6)
+        await until(lambda: done)
+        async with newer_than(node) as sender:  # it asks no gate
+            await arq_integration.NodeJobs(sender).enqueue(redis, "early", "ungated")
+        await until(lambda: len(reported(node)) == 4 and old.jobs_retried > 8)
+        assert {jobs.version for jobs in reported(node).values()} == {"2.0"}
         await follow_advice(store, reported(node)["spam"])
         await until(lambda: "was discarded" in caplog.text)
         # If arq is cancelled while it claims a job, that job stays claimed for minutes.
@@ -138,8 +171,9 @@ async def test_arq(store, tmp_path, caplog):
         await asyncio.sleep(0.2)
     await asyncio.gather(*old.tasks.values())
     await node.stop()
-    functions = [arq_integration.func(anything, name=name) for name in ("charge", "export", "spam")]
+    names = ("charge", "export", "spam", "early")
+    functions = [arq_integration.func(anything, name=name) for name in names]
     new = Worker(functions, redis_pool=redis, handle_signals=False, burst=True, poll_delay=0.05)
     await asyncio.wait_for(new.main(), WAIT_S)
     await redis.connection_pool.disconnect()
-    assert sorted(done) == ["new cents 1", "new unknown 1", "old fits"]
+    assert sorted(done) == ["new cents 1", "new ungated 1", "new unknown 1", "old fits"]

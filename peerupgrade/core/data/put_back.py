@@ -7,12 +7,16 @@ it must stay in the queue until that release comes. The worker decides this by i
 job's version and its own. So the job is safe whatever command has led to the rollback, and also
 while the store is down.
 
+A job's version says how its sender meant to behave, but not what its code could do. A new release
+that acts at the old version may have forgotten a gate, and a new task that replaces an old one has
+the version of the old chain. So a job also names the release that has sent it.
+
 A job that fits is run whatever its version, or every rollback would stop all work that is queued.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.data.open_jobs import is_newer_job
@@ -22,23 +26,33 @@ from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.versions import Version
 
 
-def must_put_back(
-    scheme: str, sent_under: str, lowest: Version, installed: Version, fits: Callable[[], bool]
-) -> bool:
-    """True if a worker must leave a job in the queue for another release.
+def other_release(
+    scheme: str, sent_under: str, sent_by: str, lowest: Version, installed: Version
+) -> str | None:
+    """Return the release that a job was made for, unless the worker supports the job.
+
+    The worker must put such a job back if it does not know its name, or cannot take its arguments.
 
     Args:
         scheme: The scheme by which the worker parses versions.
         sent_under: The job's version; "" if it has none.
+        sent_by: The result of `sending_release`; "" if that is the job's version, or unknown.
         lowest: The oldest version that the worker's release supports.
         installed: The worker's release.
-        fits: Tells whether the worker knows the job's name, and can take its arguments. It is not
-            called for a supported version, so ordinary jobs cost nothing.
     """
-    is_unsupported = is_newer_job(scheme, sent_under, installed) or _is_older(
-        scheme, sent_under, lowest
-    )
-    return is_unsupported and not fits()
+    for version in (sent_by, sent_under):
+        if is_newer_job(scheme, version, installed):
+            return version
+    return sent_under if _is_older(scheme, sent_under, lowest) else None
+
+
+def sending_release(scheme: str, earlier: str, installed: Version) -> str:
+    """Return the newest release whose code has written a part of an outgoing job.
+
+    `earlier` is that release for the job that this one repeats or continues, or else "". An older
+    worker that sends the next task of a chain only passes on what the newer release has written.
+    """
+    return earlier if is_newer_job(scheme, earlier, installed) else installed.text
 
 
 def offspring_version(scheme: str, present: str, parents: Iterable[str], installed: Version) -> str:
@@ -75,7 +89,7 @@ def put_back_warnings(scheme: str, members: Iterable[Member]) -> Iterator[tuple[
         member, most = max(reports, key=lambda report: report[1].count)
         workers = names_in_prose([worker.id for worker, _ in reports])
         evidence = (
-            f"{workers} cannot run {name!r} as it was sent under {version}, and"
+            f"{workers} cannot run {name!r} as the release {version} sends it, and"
             f" {'puts' if len(reports) == 1 else 'put'} back at least {counted(most.count, 'job')}"
         )
         able = f"with the release {version}"

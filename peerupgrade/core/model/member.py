@@ -125,7 +125,7 @@ class PutBackJobs(Struct, frozen=True, order=True):
     """The queued jobs of one name and version that a worker has lately put back.
 
     Attributes:
-        version: The version as its sender wrote it, which the cluster may have forgotten.
+        version: The release that they were made for, which the cluster may have forgotten.
         discard: Completes the sentence "To discard them, ...", which differs between queues.
     """
 

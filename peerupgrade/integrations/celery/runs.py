@@ -12,9 +12,9 @@ from typing import Any
 
 from celery import Task
 
-from peerupgrade.integrations.job_records import KEY, LATE, VERSION
+from peerupgrade.integrations.job_records import KEY, LATE, RELEASE, VERSION
 
-OWN_HEADERS = (VERSION, KEY, LATE)
+OWN_HEADERS = (VERSION, RELEASE, KEY, LATE)
 
 
 @dataclass

@@ -28,7 +28,8 @@ from peerupgrade.integrations.celery.runs import (
     own_headers,
     signatures_in,
 )
-from peerupgrade.integrations.job_records import KEY, LATE, VERSION, new_key
+from peerupgrade.integrations.job_records import KEY, LATE, RELEASE, VERSION, new_key
+from peerupgrade.integrations.misfits import release_header
 from peerupgrade.integrations.offspring import are_passed_on, version_of_offspring
 from peerupgrade.integrations.tested_versions import require
 from peerupgrade.runtime.node import Node, internals_of
@@ -104,7 +105,7 @@ class Sending:
         where = (due_in_s(task.fields), getattr(queue, "name", queue))
         if run is not None and task.repeats(run):
             self._records.renew(run.headers, *where)
-            headers.update(run.headers)
+            headers.update(run.headers | release_header(self._node, run.headers))
             result = send(producer, name, message, **options)
             run.is_sent_again = True
             return result
@@ -128,6 +129,8 @@ class Sending:
         with ExitStack() as stack:
             if run is not None and task.continues(run):
                 version = run.headers.get(VERSION)
+                if RELEASE in run.headers:
+                    task.headers[RELEASE] = run.headers[RELEASE]
             else:
                 version = self._present_version(task.name, stack)
                 if version is not None and run is not None and VERSION in run.headers:
@@ -137,6 +140,7 @@ class Sending:
                 if self._records.are_kept:
                     task.headers[KEY] = new_key()
                     self._records.add(task.headers, due_in_s, queue)
+        task.headers.update(release_header(self._node, task.headers))
 
     def _present_version(self, name: str, stack: ExitStack) -> str | None:
         """Return the version that this process behaves as, which lasts until `stack` is closed."""

@@ -30,6 +30,12 @@ if release > 1:
         note(key, id=self.request.id, retries=self.request.retries, own=self.request.get("own"))
 
 
+@app.task(name="plan", bind=True)
+def plan(self, key):
+    if release > 1:
+        raise self.replace(export.si(key).set(queue="later"))
+
+
 if os.environ.get("BATCHES"):
     from celery_batches import Batches
 
