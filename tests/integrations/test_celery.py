@@ -484,7 +484,7 @@ async def test_a_sender_that_blocks_the_loop_of_its_node_records_its_task_afterw
     ("how", "counts"),
     [
         *((how, True) for how in ("error", "death", "time limit", "unknown", "retries and error")),
-        ("retry for error", True),
+        *((how, True) for how in ("retry for error", "rejection", "ignore for error")),
         *((how, False) for how in ("ignore", "expected", "retries")),
     ],
 )
@@ -510,6 +510,28 @@ async def test_failed_tasks_restart_the_bake_time(shop, how, counts):
 
     await eventually(is_decided)
     assert new.is_active("2") != counts
+
+
+@trial
+async def test_chunks_count_under_the_task_that_they_call(shop):
+    old = await shop.sender("1")
+    await shop.worker(bake_s=60)
+    for name, calls in (("forward", [["fine"]] * 12), ("end", [["broken", "error"]] * 6)):
+        for call in calls:
+            await asyncio.to_thread(
+                old.send_task,
+                "celery.starmap",
+                (),
+                {"task": old.signature(name), "it": [call]},
+                ignore_result=True,
+            )
+    await until_recorded(old.node, [])
+    await asyncio.to_thread(old.node.stop_thread)
+
+    async def is_held():
+        return "task end has failed 6 of 6" in await shop.ask("why")
+
+    await eventually(is_held)
 
 
 @trial

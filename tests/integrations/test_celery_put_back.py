@@ -79,7 +79,9 @@ async def test_an_old_worker_keeps_newer_tasks_and_does_the_others(
     steps = chain(step("look", "head"), step("charge", "chained", cents=1), app=new)
     await asyncio.to_thread(steps.apply_async, ignore_result=True)
     await send(new, "look", "linking", link=step("export", "linked"))
-    later = ["unknown", "cents", "chained", "linked", *range(60)]
+    # Celery would send an unknown error handler with other arguments than it takes.
+    await send(new, "end", "failing", "error", link_error=new.signature("report"))
+    later = ["unknown", "cents", "chained", "linked", "report of failing", *range(60)]
     if protocol == 2:
         whole = chord([step("look", "part")], step("charge", "body", cents=1), app=new)
         await asyncio.to_thread(whole.apply_async)

@@ -11,6 +11,7 @@ from peerupgrade.integrations.misfits import can_take
 
 # The numbers of arguments that Celery may put before those of a later task.
 _RESULT, _ERROR = (1,), (1, 3)
+_MAPS = ("celery.map", "celery.starmap")  # they call another task for each item, as for chunks
 
 
 def name_and_id(message: Any) -> tuple[str, str]:
@@ -20,6 +21,15 @@ def name_and_id(message: Any) -> tuple[str, str]:
         return str(fields["task"]), str(fields["id"])
     except Exception:  # noqa: BLE001 - a serializer may raise anything
         return "unreadable", str(message.properties.get("correlation_id"))
+
+
+def called_name(name: str, kwargs: Mapping[str, Any] | None) -> str:
+    """Return the name of the task whose code runs for a message with this name and keywords."""
+    match kwargs:
+        case {"task": {"task": str(called)}} if name in _MAPS:
+            return called
+        case _:
+            return name
 
 
 def fits(app: Celery, message: Any) -> bool:
@@ -38,9 +48,9 @@ def fits(app: Celery, message: Any) -> bool:
 def _can_run(app: Celery, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
     if (task := app.tasks.get(name)) is None:
         return False
-    if name in ("celery.map", "celery.starmap"):  # they call another task for each item
+    if name in _MAPS:
         calls = kwargs["it"] if name == "celery.starmap" else ([item] for item in kwargs["it"])
-        return all(_can_run(app, kwargs["task"]["task"], call, {}) for call in calls)
+        return all(_can_run(app, called_name(name, kwargs), call, {}) for call in calls)
     if name == "celery.chord_unlock":
         return _can_send(app, kwargs.get("callback") or args[1], _RESULT)
     return has_own_strategy(task) or can_take(task.run, args, kwargs)
@@ -77,9 +87,11 @@ def _can_send(app: Celery, signature: Any, added: tuple[int, ...]) -> bool:
     if signature.get("subtask_type"):  # a chain, group or chord
         parts = (kwargs.get(key) for key in ("tasks", "header", "body"))
         return all(_can_send(app, part, added) for part in parts)
-    task = app.tasks.get(signature["task"])
+    if (task := app.tasks.get(signature["task"])) is None:
+        # An error handler that Celery cannot inspect gets only the task's id, whatever it takes.
+        return added != _ERROR or bool(signature.get("immutable"))
     # An error handler is called at once, so that nothing puts it back later.
-    if task is None or not (task.typing or added == _ERROR):
+    if not (task.typing or added == _ERROR):
         return True
     numbers = (0,) if signature.get("immutable") else added
     return any(can_take(task.run, [*[None] * number, *args], kwargs) for number in numbers)

@@ -17,11 +17,12 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from celery import Celery, Task, signals, states
-from celery.exceptions import Reject, Retry, TimeLimitExceeded
+from celery.exceptions import Ignore, Reject, Retry, TimeLimitExceeded
 
 from peerupgrade.errors import PeerUpgradeError, UnansweredGateError, UnavailableError
 from peerupgrade.integrations.attempts import Attempt, count_attempt
 from peerupgrade.integrations.celery.batches import headers_in_batch
+from peerupgrade.integrations.celery.fit import called_name
 from peerupgrade.integrations.celery.put_back import AGAIN, why_too_new
 from peerupgrade.integrations.celery.records import Records
 from peerupgrade.integrations.celery.runs import Run, current_run, due_in_s, followers, own_headers
@@ -106,12 +107,13 @@ class Tasks:
         if run is None or run.request is not task.request:
             return
         current_run.set(None)
+        name = called_name(task.name, run.request.kwargs)
         with run.guard:
             if state in (states.SUCCESS, states.FAILURE) and not run.is_sent_again:
                 is_expected = state == states.SUCCESS or isinstance(retval, tuple(task.throws))
-                self._count(task.name, Attempt.SUCCEEDED if is_expected else Attempt.FAILED)
-            elif _is_retry_for_error(task, retval):
-                count_attempt(self._node, f"task {task.name}", Attempt.FAILED)
+                self._count(name, Attempt.SUCCEEDED if is_expected else Attempt.FAILED)
+            elif _handles_failure(task, retval):
+                count_attempt(self._node, f"task {name}", Attempt.FAILED)
             # Without a state, the process is being ended, and its parent deals with the record in
             # `_end_killed`.
             if state is not None and not run.is_sent_again and not _is_requeued(task, retval):
@@ -142,7 +144,7 @@ class Tasks:
             return  # `_end` handles a task that ran in this process, or was rejected
         if (request := self._received.pop(task_id, None)) is None:
             return
-        self._count(sender.name, Attempt.FAILED)
+        self._count(called_name(sender.name, request.kwargs), Attempt.FAILED)
         is_acked = getattr(sender, "acks_on_timeout", sender.acks_on_failure_or_timeout)
         if is_acked or not (sender.acks_late and isinstance(exception, TimeLimitExceeded)):
             self._records.remove(own_headers(request.message.headers))
@@ -159,10 +161,19 @@ class Tasks:
         self._records.remove(own_headers(message.headers or {}))
 
 
-def _is_retry_for_error(task: Task, result: object) -> bool:
-    """True if a task is retried because of an error that it does not declare as expected."""
-    error = (result.exc or result.__context__) if isinstance(result, Retry) else None
-    return error is not None and not isinstance(error, tuple(task.throws))
+def _handles_failure(task: Task, result: object) -> bool:
+    """True if a task has failed, but has chosen another state than FAILURE for that.
+
+    It may reject its message for good. Or it may answer an error that it does not declare as
+    expected with a retry, a requeue or a state of its own.
+    """
+    if not isinstance(result, Retry | Reject | Ignore):
+        return False
+    if isinstance(result, Reject) and result.requeue == AGAIN:
+        return False  # the task has not begun
+    if (error := getattr(result, "exc", None) or result.__context__) is not None:
+        return not isinstance(error, tuple(task.throws))
+    return isinstance(result, Reject) and not result.requeue
 
 
 def _is_requeued(task: Task, result: object) -> bool:

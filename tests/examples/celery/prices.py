@@ -29,6 +29,10 @@ if release > 1:
     def export(self, key):
         note(key, id=self.request.id, retries=self.request.retries, own=self.request.get("own"))
 
+    @app.task(name="report")
+    def report(request, error, traceback):
+        note(f"report of {request.args[0]}")
+
 
 @app.task(name="plan", bind=True)
 def plan(self, key):

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from celery import Celery, Task, group
-from celery.exceptions import Ignore
+from celery.exceptions import Ignore, Reject
 
 import peerupgrade
 from peerupgrade.integrations.backlog import VERSION, Backlog
@@ -94,6 +94,14 @@ def end(key, how):
         os.kill(os.getpid(), signal.SIGKILL)
     if how == "retry for error":
         raise end.retry(exc=ValueError(), countdown=3600)
+    if how == "rejection":
+        raise Reject("to the dead letters", requeue=False)
+    if how == "ignore for error":
+        try:
+            int(how)
+        except ValueError as error:
+            end.update_state(state="FAILURE", meta=error)
+            raise Ignore from error
     if how == "time limit":
         time.sleep(100)
     raise {"error": ValueError, "ignore": Ignore, "expected": KeyError}[how]
