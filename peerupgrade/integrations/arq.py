@@ -189,6 +189,7 @@ class NodeJobs:
         except RedisError:  # arq would end the job for any error but `Retry`
             is_unwanted = False
         if is_unwanted:
+            self._misfits.forget(context["job_id"])
             context[_HEADERS] = headers  # so that `_record_end` deletes its record
             raise RefusedError(f"the job {name} was discarded by an operator")
         advice = discard_advice(redis.connection_pool, name, version)

@@ -66,6 +66,10 @@ class Misfits:
             )
         return delay_after(self._internals.application.put_backs.note(job_id, kind, now_s))
 
+    def forget(self, job_id: str) -> None:
+        """Stop counting a misfit that was discarded."""
+        self._internals.application.put_backs.forget(job_id)
+
 
 def release_header(node: Node, headers: Mapping[str, Any]) -> dict[str, str]:
     """Return what to add to the headers of an outgoing job, so that older workers put it back."""

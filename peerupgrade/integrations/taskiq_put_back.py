@@ -134,6 +134,7 @@ class PutBack:
             await self._kick(again)
         else:
             _log.warning("The job %s[%s] is discarded, as ordered.", job.task_name, job.task_id)
+            self._misfits.forget(job.task_id)
             if self._backlog is not None:
                 await self._backlog.remove(job.labels)
         if isinstance(message, AckableMessage):

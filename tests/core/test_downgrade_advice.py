@@ -212,6 +212,16 @@ def test_only_the_due_jobs_of_newer_versions_need_a_worker():
     assert prospects(groups=(old,)) is None
 
 
+@pytest.mark.parametrize(
+    ("changes", "needs_hold"),
+    [({}, False), ({"acting": OLD}, True), ({"acting": OLD, "hold": Hold("ann", "", 0)}, False)],
+)
+def test_a_newer_worker_is_advised_only_with_a_hold_after_a_rollback(changes, needs_hold):
+    state = snapshot(replace(UPGRADED, **changes), worker("mail", release="1.0"))
+    jobs = newer_jobs("jobs", BacklogCount((MAIL,)), OLD, state, are_down(()))
+    assert ("First run peerupgrade hold" in jobs.remedy) == needs_hold
+
+
 def test_nobody_waits_for_the_job_of_a_forgotten_change():
     assert not prospects(worker(""), groups=(replace(MAIL, version="forgotten"),)).has_workers
 

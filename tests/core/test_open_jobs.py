@@ -42,8 +42,9 @@ def test_the_warning_claims_only_what_was_read(found, has):
 def test_the_remedy_lets_the_newer_workers_finish():
     assert jobs(jobs=1).remedy == (
         "before you replace the newer workers, let them finish: peerupgrade downgrade start 1.0"
-        " --wait. Delete a job that no worker can finish from its queue, and await"
-        " backlog.give_up(after='1.0') in a script that has started its node"
+        " --wait. Delete a job that no worker can finish from its queue. Then, in a script with"
+        " PEERUPGRADE_OBSERVER=true, call node.start_in_thread() and"
+        " node.run_sync(backlog.give_up(after='1.0'))"
     )
 
 

@@ -78,6 +78,14 @@ def test_an_older_job_needs_a_release_that_supports_it():
     assert "whose lowest_supported is 1 or lower" in remedy
 
 
+def test_a_discarded_job_counts_no_longer():
+    seen, kind = PutBacks(), PutBackJobs("export", "4", "")
+    seen.note("a", kind, 0)
+    assert seen.report(0)
+    seen.forget("a")
+    assert seen.report(2) == ()
+
+
 def test_a_job_counts_once_and_only_while_it_comes_back():
     seen, kind = PutBacks(), PutBackJobs("export", "4", "")
     assert [seen.note(job, kind, at_s) for job, at_s in (("a", 0), ("b", 1), ("a", 3))][2] == 3

@@ -84,7 +84,7 @@ async def test_taskiq(store, tmp_path, kind, caplog):
     async with running(run_receiver_task(old, run_startup=True)):
         await until(lambda: done and len(reported(node)) == 3)
         await follow_advice(store, reported(node)["spam"])
-        await until(lambda: "is discarded" in caplog.text)
+        await until(lambda: "is discarded" in caplog.text and "spam" not in reported(node))
         async with running(run_receiver_task(new)):
             await until(lambda: len(done) >= 3)
             await asyncio.sleep(0.2)  # for their acknowledgements
@@ -106,18 +106,22 @@ async def test_taskiq_keeps_a_job_that_a_new_release_sends_without_a_gate(
     sender, old, new = newer_than(node), *(taskiq_redis.ListQueueBroker(store) for _ in range(2))
     old.add_middlewares(NodeMiddleware(node))
     new.add_middlewares(middleware := NodeMiddleware(sender))
-    async with running(run_receiver_task(old, run_startup=True)):
-        await until(lambda: node.operating == "1.0")
-        async with sender:
-            if is_scheduled:  # a scheduler with the old release sends the stored labels
-                async with middleware.scheduling("export", {}, None) as labels:
-                    await AsyncKicker("export", old, labels).kiq()
-            else:
-                await AsyncKicker("export", new, {}).kiq()
-            await until(lambda: reported(node))
-            assert (node.operating, reported(node)["export"].version) == ("1.0", "2.0")
-    await old.shutdown()
-    await new.shutdown()
+    async with node, sender:
+        if is_scheduled:  # a scheduler with the old release sends the stored labels
+            async with middleware.scheduling("export", {}, None) as labels:
+                await AsyncKicker("export", old, labels).kiq()
+        else:
+            await AsyncKicker("export", new, {}).kiq()
+        async with contextlib.aclosing(old.listen()) as received:
+            # The worker either gets the job, and would drop it, or it reports that it is put back.
+            taking = asyncio.ensure_future(anext(received))
+            await until(lambda: taking.done() or reported(node))
+            taking.cancel()
+            await asyncio.wait([taking])
+        found = node.operating, [jobs.version for jobs in reported(node).values()]
+        await old.shutdown()
+        await new.shutdown()
+    assert found == ("1.0", ["2.0"])
 
 
 async def test_an_unknown_taskiq_job_of_a_supported_version_leaves_no_record(store, tmp_path):
@@ -165,7 +169,7 @@ async def test_arq(store, tmp_path, caplog):
         await until(lambda: len(reported(node)) == 4 and old.jobs_retried > 8)
         assert {jobs.version for jobs in reported(node).values()} == {"2.0"}
         await follow_advice(store, reported(node)["spam"])
-        await until(lambda: "was discarded" in caplog.text)
+        await until(lambda: "was discarded" in caplog.text and "spam" not in reported(node))
         # If arq is cancelled while it claims a job, that job stays claimed for minutes.
         old.allow_pick_jobs = False
         await asyncio.sleep(0.2)

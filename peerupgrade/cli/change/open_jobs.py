@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from math import inf
 
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.upgrade import DowngradePlan, OpenJobs
@@ -22,6 +23,7 @@ from peerupgrade.errors import UnavailableError
 _COUNT_S = 1.0
 # A worker needs a moment to announce itself, and the last job may be just about to end.
 _COUNTS_WITHOUT_WORKER = 4
+_COUNTS_WITHOUT_PROGRESS = 10
 
 
 def warnings_in(plan: DowngradePlan) -> list[str]:
@@ -51,7 +53,8 @@ async def wait_failure(client: Client, version: str) -> str:
 
 async def _wait(client: Client, version: str) -> str:
     shown: list[str] = []
-    counts_without_worker = 0
+    counts_without_worker = counts_without_progress = 0
+    fewest = inf
     while True:
         if (plan := await _trusted_plan(client, version)) is not None:
             # If the version has risen again, newer jobs are being sent again.
@@ -69,6 +72,16 @@ async def _wait(client: Client, version: str) -> str:
                 for text in counts if shown else [one.warning for one in due]:
                     print_message(f"waiting: {plain(text)}")
                 shown = counts
+            left = sum(one.jobs if one.due is None else one.due for one in due)
+            counts_without_progress = 0 if left < fewest else counts_without_progress + 1
+            fewest = min(fewest, left)
+            if counts_without_progress == _COUNTS_WITHOUT_PROGRESS:
+                print_message(
+                    "the number of due jobs does not fall. If a job keeps sending further ones,"
+                    f" this wait never ends. In that case, interrupt it and deploy {version}; its"
+                    " workers put back the jobs that they cannot run, except in FastStream"
+                )
+                fewest = 0  # this is said only once
         await asyncio.sleep(_COUNT_S)
     if shown:
         print_message(

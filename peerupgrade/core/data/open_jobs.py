@@ -68,6 +68,7 @@ class OpenJobs(Struct, frozen=True):
         stranded: The queues in which due jobs have no living worker with their release.
         has_older_workers: Whether a worker without a newer release may take the jobs.
         converts_back: Whether the advised downgrade must convert records back.
+        may_rise: Whether the cluster is back at `version`, and no hold keeps it there.
     """
 
     backlog: str
@@ -79,6 +80,7 @@ class OpenJobs(Struct, frozen=True):
     stranded: tuple[str, ...] = ()
     has_older_workers: bool = False
     converts_back: bool = False
+    may_rise: bool = False
 
     @property
     def has_workers(self) -> bool:
@@ -104,14 +106,18 @@ class OpenJobs(Struct, frozen=True):
     def remedy(self) -> str:
         """The second half of the warning."""
         give_up = (
-            f"from its queue, and await backlog.give_up(after={self.version.text!r}) in a script"
-            " that has started its node"
+            "from its queue. Then, in a script with PEERUPGRADE_OBSERVER=true, call"
+            " node.start_in_thread() and"
+            f" node.run_sync(backlog.give_up(after={self.version.text!r}))"
         )
         if self.stranded:
             named = names_in_prose([repr(queue) for queue in self.stranded if queue])
+            # With only newer workers left, the release that was rolled back would return.
+            start = "First run peerupgrade hold, so that the version stays. Then start"
             return (
-                f"no newer worker is left to run them{named and f' in {named}'}. Start one, and"
-                f" stop any older workers. Or save the arguments of each job, delete it {give_up}"
+                f"no newer worker is left to run them{named and f' in {named}'}."
+                f" {start if self.may_rise else 'Start'} one, and stop any older workers."
+                f" Or save the arguments of each job, and delete it {give_up}"
             )
         sentences = []
         if self.due or not self.is_complete:

@@ -16,6 +16,7 @@ from peerupgrade.core.data.open_jobs import (
 from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.data.workers import workers_of
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, Verdict
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.member import ANY_QUEUE, MembershipState
 from peerupgrade.core.model.names import names_in_prose, sort_naturally
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
@@ -152,6 +153,7 @@ def newer_jobs(
         stranded=tuple(sorted(stranded)),
         has_older_workers=any(one <= version for group in due for one in releases(group.queue)),
         converts_back=any(one.rule == Rule.NEWER_DOCUMENTS for one in obstacles(snapshot, version)),
+        may_rise=snapshot.record.acting <= version and not holds_of(snapshot.record),
     )
 
 

@@ -190,6 +190,7 @@ class PutBack:
             "The task %s[%s] is not put back: it was discarded or has expired.", name, task_id
         )
         message.ack()
+        self._misfits.forget(task_id)
         self._records.remove(own_headers(message.headers))
         with suppress(Exception):  # a result backend that is down must not end the worker
             self._app.backend.mark_as_revoked(task_id, "discarded")

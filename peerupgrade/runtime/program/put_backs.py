@@ -14,7 +14,7 @@ _KINDS_MAX = 10  # the member's entry in the store must stay small
 
 
 class PutBacks:
-    """One thread of the worker calls `note`, while the node's thread may call `report`."""
+    """One thread of the worker changes this, while the node's thread may call `report`."""
 
     def __init__(self) -> None:
         self._jobs = OrderedDict[str, tuple[float, PutBackJobs]]()  # by id, the latest last
@@ -30,9 +30,13 @@ class PutBacks:
             jobs.popitem(last=False)
         return now_s - last_s
 
+    def forget(self, job_id: str) -> None:
+        """Stop counting a job, because it was discarded."""
+        self._jobs.pop(job_id, None)
+
     def report(self, now_s: float) -> tuple[PutBackJobs, ...]:
         """Return the most frequent kinds of the jobs that were put back lately."""
-        if self._jobs and now_s >= self._reported_s + _RECOUNT_S:
+        if (self._jobs or self._report) and now_s >= self._reported_s + _RECOUNT_S:
             # Unlike a loop or `OrderedDict.copy`, this copies in one step.
             jobs = tuple(dict.values(self._jobs))
             kinds = Counter(kind for at_s, kind in jobs if at_s >= now_s - _REMEMBERED_S)

@@ -215,6 +215,17 @@ async def test_the_advised_command_lowers_the_version_before_it_waits(shop):
     assert waiting.returncode == 0
 
 
+async def test_a_wait_beside_a_job_that_keeps_sending_jobs_says_how_to_go_on(shop):
+    await shop.install("2.0")
+    job = await shop.backlog.add("2.0")
+    waiting = await shop.begin("downgrade", "start", "1.0", "--wait")
+    async with asyncio.timeout(60):
+        await waiting.stderr.readuntil(b"the number of due jobs")
+        await shop.backlog.remove(job)
+        assert b"deploy 1.0" in b" ".join((await waiting.communicate())[1].split())
+    assert waiting.returncode == 0
+
+
 async def test_nobody_waits_for_jobs_only_to_be_refused(shop):
     await (await with_invoices(shop)).put("first", 1)
     await shop.backlog.add("2.0")
