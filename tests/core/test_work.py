@@ -3,6 +3,7 @@
 import pytest
 
 from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.member import ProcessReport
 from peerupgrade.core.model.record import Bake, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout
@@ -191,3 +192,28 @@ def test_only_the_bake_time_of_a_rollout_waits(bake_ms):
     assert not blamed_members(failing)
     said = [one.evidence for one in find_blockers(idle, NOW_MS)]
     assert any("no request or job" in evidence for evidence in said) == bool(bake_ms)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_failure_during_a_freeze_voids_a_bake_time_that_was_over(fails):
+    freezes = (Freeze("the holidays", 0, NOW_MS + 1, "ann", ""),)
+    known = record(bake=replace(BAKE, is_over=True), upgrade=UPGRADE, freezes=freezes)
+    worker = node("a", charge(0, 9 if fails else 0), worked=True)
+    for now_ms in (NOW_MS, NOW_MS + 1):
+        for _ in range(5):
+            state = snapshot(known, worker, now_ms=now_ms)
+            if decision := next_decision(state, now_ms, MasterKnowledge()):
+                known = decision.record
+        assert (known.floor == V("2.0")) == (now_ms > NOW_MS and not fails)
+
+
+@pytest.mark.parametrize(
+    "changes", [{"aborted": True, "rollback": True}, {"skipped": ("b",)}], ids=["abort", "skip"]
+)
+def test_the_failures_of_a_node_that_is_skipped_or_rolled_back_delay_no_rollout(changes):
+    rollout = Rollout("1.1", V("2.0"), "ann", "", 0, Strategy(bake_ms=1000), failing_before=())
+    members = node("a", worked=True, bake_ms=0), node("b", charge(0, 9), bake_ms=0)
+    states = (
+        snapshot(record(rollout=one), *members) for one in (rollout, replace(rollout, **changes))
+    )
+    assert [is_baking(state, NOW_MS) for state in states] == [True, False]
