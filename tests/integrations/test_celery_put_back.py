@@ -121,6 +121,17 @@ async def test_tasks_that_a_new_release_sends_without_a_gate_wait_for_its_worker
 
 
 @trial
+async def test_a_task_whose_decorator_supplies_an_argument_waits_for_a_worker_of_its_release(shop):
+    await worker(shop, "1")
+    await send(await shop.sender("1"), "save", "same release")
+    await shop.seen("same release")
+    await send(await shop.sender("2"), "save", "newer release")
+    assert "start a worker with the release 2" in await until_why_says(shop, "cannot run 'save'")
+    await worker(shop, "2")
+    assert await shop.seen("newer release", "session") == ("a session",)
+
+
+@trial
 async def test_a_new_task_that_replaces_an_old_one_survives_a_rollback(shop):
     old = await shop.sender("1")
     await send(old, "plan", "replacement")

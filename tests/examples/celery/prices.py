@@ -1,5 +1,6 @@
 """The application of `shop.py`, with tasks that differ between the releases 1, 2 and 3."""
 
+import functools
 import os
 
 from shop import app, node, note
@@ -32,6 +33,16 @@ if release > 1:
     @app.task(name="report")
     def report(request, error, traceback):
         note(f"report of {request.args[0]}")
+
+
+def with_session(function):
+    return functools.wraps(function)(lambda *args: function("a session", *args))
+
+
+@app.task(name="save")
+@with_session
+def save(session, key):
+    note(key, session=session)
 
 
 @app.task(name="plan", bind=True)
