@@ -219,7 +219,7 @@ def test_only_the_due_jobs_of_newer_versions_need_a_worker():
 def test_a_newer_worker_is_advised_only_with_a_hold_after_a_rollback(changes, needs_hold):
     state = snapshot(replace(UPGRADED, **changes), worker("mail", release="1.0"))
     jobs = newer_jobs("jobs", BacklogCount((MAIL,)), OLD, state, are_down(()))
-    assert ("First run peerupgrade hold" in jobs.remedy) == needs_hold
+    assert ("First run: peerupgrade hold --reason " in jobs.remedy) == needs_hold
 
 
 def test_nobody_waits_for_the_job_of_a_forgotten_change():

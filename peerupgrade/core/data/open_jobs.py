@@ -113,7 +113,7 @@ class OpenJobs(Struct, frozen=True):
         if self.stranded:
             named = names_in_prose([repr(queue) for queue in self.stranded if queue])
             # With only newer workers left, the release that was rolled back would return.
-            start = "First run peerupgrade hold, so that the version stays. Then start"
+            start = "First run: peerupgrade hold --reason 'newer jobs are left'. Then start"
             return (
                 f"no newer worker is left to run them{named and f' in {named}'}."
                 f" {start if self.may_rise else 'Start'} one, and stop any older workers."
