@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from peerupgrade.core.explain.node_status import node_status
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Probing, Supervision
 from peerupgrade.core.membership.knowledge import Membership
@@ -298,6 +299,19 @@ def test_probes_of_replaced_software_are_ignored():
     assert node.membership.health == Health(HEALTHY, "", 1)
     node.handle(0.0, InstalledChanged(V("2.0"), V("0")))
     assert node.membership.health == Health(UNKNOWN, "", 1)
+
+
+@pytest.mark.parametrize(("installed", "reported"), [("2.0", 1), ("1.0+b2", 1), ("1.0", 3)])
+def test_only_the_restarts_of_the_installed_release_are_reported(installed, reported):
+    config, state = NodeConfig("a", V("1.0"), V("0")), PersistedState("t", record=record())
+    node = NodeCore(config, MastershipConfig(), state, Random(1), supervision=Supervision())
+    node.handle(0.0, Start())
+    for at_s in (1.0, 2.0):
+        node.prober.program_changed(at_s, EXITED, "exited with status 1")
+    node.handle(3.0, InstalledChanged(V(installed), V("0")))
+    node.prober.program_changed(30.0, EXITED, "exited with status 1")
+    assert node.membership.health.restarts == reported
+    assert node_status(node, 30.0).health.restarts == 3  # the metric is a counter
 
 
 def test_the_health_in_an_admission_counts_as_reported():

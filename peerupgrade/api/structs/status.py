@@ -285,7 +285,7 @@ class Health(Response, frozen=True, kw_only=True):
         since: When this state started.
         note: The result of the newest probe.
         required: Whether the acting version is kept from rising while the program is unhealthy.
-        restarts: The number of unexpected exits since the agent started.
+        restarts: The number of unexpected exits of the installed release, since the agent started.
         answers: What each probe of an agent has last received.
     """
 

@@ -113,7 +113,7 @@ def node_status(node: NodeCore, now: float) -> NodeStatus:
     is_available = node.config.ephemeral and serving_behaviour(membership, now) is not None
     is_available &= membership.switch.has_operated or membership.store_failed_s is not None
     health = membership.health
-    if health is not None:  # restarts are reported to the store less often
+    if health is not None:  # the metric counts the restarts of all releases, and without delay
         health = replace(health, restarts=node.prober.restarts)
     return NodeStatus(
         name=node.config.id,

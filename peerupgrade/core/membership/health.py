@@ -40,6 +40,7 @@ from peerupgrade.core.model.member import Health, HealthState, ProbeAnswer
 from peerupgrade.core.model.notes import STARTUP_NOTE
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.rollout import TurnState, TurnStep
+from peerupgrade.core.model.versions import Version
 
 EXITS_MAX = 3  # after that many exits since its start, a program counts as crashing
 STEADY_S = 60.0  # a program that ran for this long did not exit soon after its start
@@ -81,6 +82,7 @@ class Prober:
     supervision: Supervision | None = None
     exits: int = 0  # unexpected exits since the program's last intended start
     restarts: int = 0  # restarts of the program since the agent was started
+    _earlier_restarts: int = 0  # how many of these came before the present release
     _probe_number: int = 0
     _failures: int = 0  # consecutive failed probes
     _successes: int = 0
@@ -118,6 +120,14 @@ class Prober:
         self._probe_state, self._probe_note = HealthState.UNKNOWN, ""
         self.membership.health = self._current_health(self.membership.now_s)
         return self.send_probe() if self.probing is not None else []
+
+    def count_restarts_of(self, release: Version) -> None:
+        """Start the reported count of restarts over if `release` replaces the installed one.
+
+        Otherwise, a good release would be blamed for the crashes of the one that was rolled back.
+        """
+        if not release.is_same_build(self.membership.config.installed):
+            self._earlier_restarts = self.restarts
 
     def handle(self, now: float, event: Probed | ProgramChanged | ProcessSeen) -> list[Effect]:
         """Update the program's health after a health probe, or after it started or stopped."""
@@ -335,9 +345,8 @@ class Prober:
         by_checks = unhealthy == [self._check_result]
         awaits_hooks = required and self._may_await_hooks(results)
         down_in, answers = self._down_in, self._received
-        return Health(
-            state, note, required, self.restarts, by_checks, down_in, awaits_hooks, answers
-        )
+        restarts = self.restarts - self._earlier_restarts
+        return Health(state, note, required, restarts, by_checks, down_in, awaits_hooks, answers)
 
     def _may_await_hooks(self, results: list[tuple[HealthState, str]]) -> bool:
         """True if only the probes fail, so that the program may be waiting for a `before` hook.

@@ -66,7 +66,7 @@ class Health(Struct, frozen=True):
         note: Why the program is not healthy. A healthy program has a note only while its latest
             probe has failed.
         required: Whether the acting version may rise only while the program is healthy (R33).
-        restarts: The number of unexpected exits since its agent was started.
+        restarts: The number of unexpected exits of the installed release, since its agent started.
         by_checks: Whether only a measurement makes it unhealthy, so that it may serve most clients.
         down_in: The latest turn in which the program failed its probes for so long that a peer
             which depends on it must have become unhealthy (R77); "" if there is none.

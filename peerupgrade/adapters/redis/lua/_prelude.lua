@@ -274,7 +274,7 @@ local function is_healthy(fields)
   return state == '' or state == 'healthy'
 end
 
--- Returns the number of unexpected exits of a member's program since its agent was started.
+-- Returns the number of unexpected exits of a member's installed release since its agent was started.
 local function restarts_of(fields)
   local health = fields and fields.health
   return health and health ~= '' and tonumber(cjson.decode(health).restarts or 0)
