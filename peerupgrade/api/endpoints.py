@@ -148,7 +148,9 @@ class ClusterOperations:
     )
     hold = Post("/v1/hold", requests.SetHold, status.ClusterRecord, "Hold back the acting version.")
     release = Post("/v1/release", requests.Release, status.ClusterRecord, "Release the hold.")
-    end_bake = Post("/v1/bake/end", Author, status.ClusterRecord, "End the bake time early.")
+    end_bake = Post(
+        "/v1/bake/end", requests.RolloutOrder, status.ClusterRecord, "End the bake time early."
+    )
     add_freeze = Post(
         "/v1/freeze/add", requests.AddFreeze, status.ClusterRecord, "Upgrade nothing in a period."
     )
@@ -303,8 +305,10 @@ class UpgradeOperations:
         Upgrade,
         "Change options of the rollout in progress.",
     )
-    pause_upgrade = Post("/v1/upgrade/pause", Reason, Upgrade, "Pause the rollout.")
-    resume_upgrade = Post("/v1/upgrade/resume", Author, Upgrade, "Resume the rollout.")
+    pause_upgrade = Post("/v1/upgrade/pause", requests.PauseUpgrade, Upgrade, "Pause the rollout.")
+    resume_upgrade = Post(
+        "/v1/upgrade/resume", requests.RolloutOrder, Upgrade, "Resume the rollout."
+    )
     retry_node = Post(
         "/v1/upgrade/retry", requests.RetryNode, Upgrade, "Retry the failed step on one node."
     )

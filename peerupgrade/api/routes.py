@@ -65,6 +65,7 @@ from peerupgrade.core.raising.migration_orders import MigrationOrder
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
+from peerupgrade.core.rollout.named_rollout import NamedRollout
 from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.core.rollout.script_slots import with_budget_left
 from peerupgrade.errors import ConfigError, DataError, RefusedError, UnavailableError
@@ -300,8 +301,9 @@ class Handlers:
         return _changed(await self._view.submit(order))
 
     @_answers(Contract.end_bake)
-    async def _end_bake(self, request: Author) -> status.ClusterRecord:
-        return _changed(await self._view.run_command(EndBake(request.by, request.reason)))
+    async def _end_bake(self, request: requests.RolloutOrder) -> status.ClusterRecord:
+        command = _only_for(request.rollout, EndBake(request.by, request.reason))
+        return _changed(await self._view.run_command(command))
 
     @_answers(Contract.add_freeze)
     async def _add_freeze(self, request: requests.AddFreeze) -> status.ClusterRecord:
@@ -589,24 +591,24 @@ class Handlers:
         )
 
     @_answers(Contract.pause_upgrade)
-    async def _pause_upgrade(self, request: Reason) -> upgrade.Upgrade:
-        return await self._run_command(commands.PauseRollout(request.by, request.reason))
+    async def _pause_upgrade(self, request: requests.PauseUpgrade) -> upgrade.Upgrade:
+        command = commands.PauseRollout(request.by, request.reason)
+        return await self._run_command(_only_for(request.rollout, command))
 
     @_answers(Contract.resume_upgrade)
-    async def _resume_upgrade(self, request: Author) -> upgrade.Upgrade:
-        return await self._run_command(commands.ResumeRollout(request.by, request.reason))
+    async def _resume_upgrade(self, request: requests.RolloutOrder) -> upgrade.Upgrade:
+        command = commands.ResumeRollout(request.by, request.reason)
+        return await self._run_command(_only_for(request.rollout, command))
 
     @_answers(Contract.retry_node)
     async def _retry_node(self, request: requests.RetryNode) -> upgrade.Upgrade:
-        return await self._run_command(
-            commands.RetryNode(request.name, request.by, request.reason, request.unprepared)
-        )
+        command = commands.RetryNode(request.name, request.by, request.reason, request.unprepared)
+        return await self._run_command(_only_for(request.rollout, command))
 
     @_answers(Contract.skip_node)
     async def _skip_node(self, request: requests.SkipNode) -> upgrade.Upgrade:
-        return await self._run_command(
-            commands.SkipNode(request.name, request.by, request.reason, request.now)
-        )
+        command = commands.SkipNode(request.name, request.by, request.reason, request.now)
+        return await self._run_command(_only_for(request.rollout, command))
 
     @_answers(Contract.abort_upgrade)
     async def _abort_upgrade(self, request: requests.AbortUpgrade) -> upgrade.Upgrade:
@@ -615,11 +617,10 @@ class Handlers:
             version = (await self._view.read_scheme()).parse(request.version)
         elif request.owner:
             raise HttpError(422, "owner is given without version", "name the version, too")
-        return await self._run_command(
-            commands.AbortRollout(
-                request.by, request.reason, request.rollback, request.now, version, request.owner
-            )
+        command = commands.AbortRollout(
+            request.by, request.reason, request.rollback, request.now, version, request.owner
         )
+        return await self._run_command(_only_for(request.rollout, command))
 
     async def _run_command(self, command: commands.OperatorCommand) -> upgrade.Upgrade:
         reply = await self._view.run_command(command)
@@ -692,6 +693,15 @@ def _unusable() -> Iterator[None]:
         yield
     except ConfigError as error:
         raise HttpError(422, error.message, error.hint) from None
+
+
+def _only_for(
+    named: requests.NamedRollout | None, command: commands.OperatorCommand
+) -> commands.OperatorCommand:
+    """Tie a command to the rollout that its request names, if it names one."""
+    if named is None:
+        return command
+    return commands.ForRollout(NamedRollout(named.id, named.state), command)
 
 
 def _changes(options: StrategyChanges | None) -> Changes:

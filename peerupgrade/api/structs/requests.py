@@ -10,6 +10,7 @@ from msgspec import Meta
 from peerupgrade.api.structs.base import Author, Line, Request, Text, VersionText
 from peerupgrade.api.structs.strategy import StrategyChanges
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
+from peerupgrade.core.model.rollout_kinds import NamedState
 
 # --- the answering node ---------------------------------------------------------------------------
 
@@ -299,6 +300,32 @@ _SampleSize = Annotated[
 ]
 
 
+class NamedRollout(Request, frozen=True, kw_only=True):
+    """The rollout that the sender of a command has seen.
+
+    If the cluster has moved on since, the command is refused by the rule `other_rollout`.
+
+    Attributes:
+        id: The id of `rollout` in `/v1/upgrade`, or else of `last_rollout`; empty without either.
+        state: `running`, `rolling_back` or `ended`.
+    """
+
+    id: Text
+    state: NamedState
+
+
+class RolloutOrder(Author, frozen=True, kw_only=True):
+    """A request that names the operator, and optionally a reason and the rollout that is meant."""
+
+    rollout: NamedRollout | None = None
+
+
+class PauseUpgrade(RolloutOrder, frozen=True, kw_only=True):
+    """A request to pause the rollout. Its operator and reason are shown while the pause lasts."""
+
+    reason: Line
+
+
 class Rehearse(Request, frozen=True, kw_only=True):
     """A request to convert a sample of the shared data as a trial, without writing.
 
@@ -414,6 +441,7 @@ class RetryNode(Request, frozen=True, kw_only=True):
     by: Line
     reason: Text = ""
     unprepared: bool = False
+    rollout: NamedRollout | None = None
 
 
 class SkipNode(Request, frozen=True, kw_only=True):
@@ -427,6 +455,7 @@ class SkipNode(Request, frozen=True, kw_only=True):
     by: Line
     reason: Text = ""
     now: bool = False
+    rollout: NamedRollout | None = None
 
 
 class AbortUpgrade(Request, frozen=True, kw_only=True):
@@ -446,6 +475,7 @@ class AbortUpgrade(Request, frozen=True, kw_only=True):
     now: bool = False
     version: VersionText | None = None
     owner: Text = ""
+    rollout: NamedRollout | None = None
 
 
 class Downgrade(Request, frozen=True, kw_only=True):

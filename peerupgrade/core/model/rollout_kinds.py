@@ -9,8 +9,12 @@ kind or a phase gets a list of all the rules that must learn of it from the type
 from __future__ import annotations
 
 from enum import StrEnum
+from typing import Literal, TypeAlias
 
 RESTART = "restart"  # the task that every node knows
+
+# The state in which an operator has seen a rollout; see `rollout/named_rollout.py`.
+NamedState: TypeAlias = Literal["running", "rolling_back", "ended"]
 
 
 class RolloutKind(StrEnum):

@@ -123,6 +123,7 @@ class Rule(Described):
         "nothing_to_abort",
         "The named upgrade is not the latest rollout, has another owner, or is undone already.",
     )
+    OTHER_ROLLOUT = "other_rollout", "The named rollout has ended, or is being rolled back."
     NOTHING_TO_RETRY = "nothing_to_retry", "No step of the node has failed."
     NOTHING_TO_ROLL_BACK = "nothing_to_roll_back", "No node has the version of the last rollout."
     ABORTED = "aborted", "The rollout was aborted already."

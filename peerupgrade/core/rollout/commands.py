@@ -97,6 +97,7 @@ from peerupgrade.core.rollout.members import (
     version_before,
 )
 from peerupgrade.core.rollout.named_abort import latest_rollout, why_nothing_to_abort
+from peerupgrade.core.rollout.named_rollout import NamedRollout, check_is_latest
 from peerupgrade.core.rollout.preparation import (
     failed_preparations,
     retry_preparations,
@@ -224,6 +225,13 @@ class AbortRollout(Struct, frozen=True):
     owner: str = ""
 
 
+class ForRollout(Struct, frozen=True):
+    """A command that is refused unless `named` is still the latest rollout; see `named_rollout`."""
+
+    named: NamedRollout
+    command: OperatorCommand
+
+
 _RolloutCommand: TypeAlias = (
     ChangeRollout | PauseRollout | ResumeRollout | RetryNode | SkipNode | AbortRollout
 )
@@ -236,6 +244,7 @@ OperatorCommand: TypeAlias = (
     | ChangeFreezes
     | EndBake
     | ChangePartitions
+    | ForRollout
 )
 
 
@@ -251,6 +260,9 @@ def apply_command(
         RefusedError: The command is not possible in the current state.
         UnknownMemberError: The command names a node that is no member.
     """
+    if isinstance(command, ForRollout):
+        check_is_latest(snapshot, command.named)
+        return apply_command(snapshot, command.command)
     if isinstance(command, RequestDowngrade):
         return request_downgrade(snapshot, command)
     if isinstance(command, StartDowngrade):
