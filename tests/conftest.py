@@ -40,6 +40,14 @@ _FIRST = (
 )
 
 
+def pytest_addoption(parser):
+    parser.addoption(
+        "--rewrite",
+        action="store_true",
+        help="write the present screens into the files of tests/transcripts, instead of comparing",
+    )
+
+
 def pytest_collection_modifyitems(items):
     def place(item):
         directory = item.path.parent.name
