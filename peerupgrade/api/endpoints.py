@@ -147,7 +147,7 @@ class ClusterOperations:
         is_slow=True,
     )
     hold = Post("/v1/hold", requests.SetHold, status.ClusterRecord, "Hold back the acting version.")
-    release = Post("/v1/release", requests.Release, status.ClusterRecord, "Release the hold.")
+    release = Post("/v1/release", requests.Release, status.Released, "End the holds of one owner.")
     end_bake = Post(
         "/v1/bake/end", requests.RolloutOrder, status.ClusterRecord, "End the bake time early."
     )

@@ -24,7 +24,7 @@ from peerupgrade.api.guard import HttpError
 from peerupgrade.api.node_output import NodeEvent
 from peerupgrade.api.node_view import ClusterReport, NodeView
 from peerupgrade.api.plain_page import plain_page
-from peerupgrade.api.screen_words import vocabulary
+from peerupgrade.api.screen_words import release_text, vocabulary
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
@@ -61,6 +61,7 @@ from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.raising.freezes import AddFreeze, ChangeFreezes, RemoveFreeze
+from peerupgrade.core.raising.hold_orders import released_by
 from peerupgrade.core.raising.migration_orders import MigrationOrder
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
@@ -296,9 +297,13 @@ class Handlers:
         return _changed(await self._view.submit(SetHold(request.by, request.reason, until_ms)))
 
     @_answers(Contract.release)
-    async def _release(self, request: requests.Release) -> status.ClusterRecord:
+    async def _release(self, request: requests.Release) -> status.Released:
         order = ReleaseHold(request.by, request.reason, owner=request.owner)
-        return _changed(await self._view.submit(order))
+        before = _live_snapshot(await self._view.report()).record
+        after = _changed(await self._view.submit(order))
+        released = tuple(map(status.Hold.of, released_by(order, before) if before else ()))
+        text = release_text(request.owner or request.by, len(released))
+        return status.Released(**msgspec.structs.asdict(after), released=released, shown_text=text)
 
     @_answers(Contract.end_bake)
     async def _end_bake(self, request: requests.RolloutOrder) -> status.ClusterRecord:

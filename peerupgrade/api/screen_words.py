@@ -25,6 +25,13 @@ def shown_author(by: str) -> str:
     return "the rollout" if _ROLLOUT_ID.fullmatch(rollout_of(by)) else by
 
 
+def release_text(owner: str, released: int) -> str:
+    """Say what a request to end the holds of `owner` has done."""
+    if not released:
+        return f"nothing was released, because {owner} has no hold"
+    return "the hold is released" if released == 1 else f"{released} holds are released"
+
+
 def shown_code(code: str) -> str:
     """Return the name of a blocker on screens, which have one word for a dead node."""
     return shown_state(MemberState.FAILED) if code == member_reasons.unresponsive.code else code

@@ -82,7 +82,6 @@ async def test_a_command_that_has_nothing_to_act_on(agents, operator):
     await acts_at(agents, "a", "1.0")
     for command, rule, advice in (
         (f"freeze remove {PERIOD}", Rule.NO_FREEZE, "freeze list"),
-        ("release", Rule.NO_HOLD, "status"),
         ("data resume", Rule.NO_PAUSE, "status"),
         ("slot return a", Rule.NO_SLOT, "members"),
         ("data skip-migration 2.0 fill --reason x", Rule.NO_MIGRATION, "why"),

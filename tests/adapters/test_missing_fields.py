@@ -42,7 +42,7 @@ def test_the_release_of_an_aborted_rollout_is_rejected():
 
 def test_the_hold_of_an_abort_gets_the_release_that_its_reason_names():
     other = Hold("bob", "month end", 2)
-    for stored in record(hold=ABORT_HOLD), with_holds(record(), [ABORT_HOLD, other], 2):
+    for stored in record(hold=ABORT_HOLD), with_holds(record(), [ABORT_HOLD, other]):
         after = completed(stored)
         assert held_release(after) == V("2.0")
         assert holds_of(after)[0].reason.endswith("had reached every node")

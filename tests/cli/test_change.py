@@ -38,8 +38,8 @@ def test_the_author_is_the_user_at_the_machine(run, node, monkeypatch):
     monkeypatch.setattr("socket.gethostname", lambda: "desk")
     node.reply = Done(View(RECORD, "server1"))
     code, _, err = run("release", "--reason", "done")
-    assert (code, err) == (0, "peerupgrade: the hold is released\n")
-    assert node.asked == [ReleaseHold("bob@desk", "done")]
+    assert (code, err) == (0, "peerupgrade: nothing was released, because bob@desk has no hold\n")
+    assert node.asked == [ReleaseHold("bob@desk", "done", owner="bob@desk")]
 
 
 def test_exclude_hands_everything_on(run, node):
@@ -182,7 +182,7 @@ def test_resign_asks_the_master_by_itself(run, node):
 
 
 def holding(*holds):
-    return with_holds(RECORD, holds, NOW_MS)
+    return with_holds(RECORD, holds)
 
 
 OF_ANN, OF_BOB = Hold("ann", "closing", NOW_MS), Hold("bob b", "backup", NOW_MS, NOW_MS + HOUR_MS)
@@ -206,8 +206,8 @@ BOB_IS_ENDED = "peerupgrade: this has ended the hold of bob b (backup, until 202
         ),
         (("release",), [OF_ANN], [], "the hold is released", ANN_IS_ENDED),
         (("hold", "--reason", "x"), [OF_ANN], [Hold("ann", "x", 1)], "released", ANN_IS_ENDED),
-        (("release",), [OF_BOB], [OF_BOB], "so nothing is released", BOB_REMAINS),
-        (("release",), [OF_BOB], [], "the hold is released", BOB_IS_ENDED),
+        (("release",), [OF_BOB], [OF_BOB], "because ann has no hold", BOB_REMAINS),
+        (("release", "--owner", "bob b"), [OF_BOB], [], "the hold is released", BOB_IS_ENDED),
     ],
 )
 def test_hold_and_release_say_what_becomes_of_other_holds(
@@ -219,3 +219,23 @@ def test_hold_and_release_say_what_becomes_of_other_holds(
     outcome, *more = err.splitlines()
     assert (code, more) == (0, [others])
     assert outcome.endswith(first)
+
+
+@pytest.mark.parametrize(
+    ("holds", "options", "code"),
+    [
+        ([OF_BOB], (), ExitCode.NOT_SETTLED),
+        ([OF_BOB], ("--owner", "bbo"), ExitCode.NOT_SETTLED),
+        ([OF_BOB], ("--by", "pipeline"), 0),
+        ([], (), 0),
+    ],
+)
+def test_a_release_that_ends_nothing_fails_only_for_a_person_who_is_still_held_up(
+    run, node, holds, options, code
+):
+    node.knows(record=holding(*holds))
+    node.reply = Done(View(holding(*holds), "server1"))
+    exited, _, err = run("release", *options)
+    assert (exited, BOB_REMAINS in err) == (code, bool(holds))
+    assert "nothing was released" in err
+    assert node.asked[-1].owner  # or a node of 0.6.0 would end the holds of others

@@ -3,7 +3,7 @@
 import pytest
 
 from peerupgrade.core.model.collections import CollectionView
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holds import Hold, HoldCause
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.record import Downgrade, UpgradeInProgress, is_ahead
 from peerupgrade.core.model.rollout import Rollout
@@ -107,7 +107,8 @@ def test_formats_are_enforced_before_the_acting_version_is_lowered_and_held():
     assert (lowered.acting, lowered.floor, lowered.data) == (V("1.0"),) * 3
     assert (lowered.downgrades, lowered.downgrade) == (1, None)
     assert lowered.downgraded_from == V("2.0")
-    assert lowered.hold == Hold("ann", "downgraded from 2.0: it is slow", now.now_ms)
+    reason = "downgraded from 2.0: it is slow"
+    assert lowered.hold == Hold("ann", reason, now.now_ms, 0, None, HoldCause.DOWNGRADE, "2.0")
     assert is_ahead(lowered, now.record)
     unexplained = replace(now.record, downgrade=replace(now.record.downgrade, reason=""))
     assert lower_acting(unexplained, V("1.0"), 0).hold.reason == "downgraded from 2.0"

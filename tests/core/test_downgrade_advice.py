@@ -31,9 +31,9 @@ from tests.support.values import replace
 # --- while the hold of a downgrade lasts ----------------------------------------------------------
 
 HELD = with_holds(
-    record(), [Hold("ann", downgrade_note("2.0", "slow"), 1), Hold("bob", "audit", 2)], 2
+    record(), [Hold("ann", downgrade_note("2.0", "slow"), 1), Hold("bob", "audit", 2)]
 )
-OF_DOWNGRADE, OF_BOB = (hold(HELD, one, NOW_MS) for one in holds_of(HELD))
+OF_DOWNGRADE, OF_BOB = (hold(one) for one in holds_of(HELD))
 OLDER = Blocker(older_version.code, "a", 1, "a has 1.0", (install(NEW, "a"),))
 RELEASE = run(Act.RELEASE, "--owner", "ann")
 
@@ -91,12 +91,12 @@ DOWNGRADE = rollout(downgrade=True, version=OLD)
     ("known", "ways"),
     [
         (replace(CONVERTS, rollout=DOWNGRADE, hold=Hold("ann", "", 1)), [run(Act.ABORT)]),
-        (replace(CONVERTS, hold=Hold("ann", "", 1)), [run(Act.RELEASE)]),
+        (replace(CONVERTS, hold=Hold("ann", "", 1)), [RELEASE]),
         (CONVERTS, []),
     ],
 )
 def test_a_conversion_back_can_be_given_up_by_ending_what_keeps_the_version_low(known, ways):
-    _, *added = converting_back(OLDER, known, NOW_MS).ways
+    _, *added = converting_back(OLDER, known).ways
     assert added == [way.to("return to 2.0") for way in ways]
 
 

@@ -11,21 +11,20 @@ from msgspec.structs import replace
 import peerupgrade
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold
 from peerupgrade.core.model.holders import (
-    RECENT_MS,
     holds_of,
     is_of_abort,
-    recent_owners,
     with_changed_holds,
     with_holds,
     with_own_hold,
 )
-from peerupgrade.core.model.holds import EndedHold, Hold
-from peerupgrade.core.model.notes import downgrade_note, given_up_note
+from peerupgrade.core.model.holds import Hold, HoldCause, ordered_hold
+from peerupgrade.core.model.notes import STARTUP_NOTE, downgrade_note, given_up_note
 from peerupgrade.core.model.rollout import EndedRollout
 from peerupgrade.core.model.ways import Act
 from peerupgrade.core.raising.abort_hold import abort_hold, with_due_hold
 from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.raising.hold_orders import change_holds
+from peerupgrade.core.raising.startups import is_paused_for_startup
 from peerupgrade.core.reasons.cluster_reasons import hold as hold_blocker
 from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import RefusedError
@@ -59,20 +58,21 @@ def owners(held):
     ("second", "left"),
     [
         (SetHold("bob@a", "sync"), ["ci@a", "bob@a"]),
-        (SetHold("ci@a", "other"), ["ci@a"]),
-        (SetHold("ci@b", "sync"), ["ci@b"]),
+        (SetHold("ci@a", "other"), ["ci@a", "ci@a"]),
+        (SetHold("ci@a", "sync", 9000), ["ci@a"]),
+        (SetHold("ci@b", "sync"), ["ci@a", "ci@b"]),
         (SetHold("ci@b", "other"), ["ci@a", "ci@b"]),
         (SetHold("ci", "sync"), ["ci@a", "ci"]),
         (SetHold("c@a", "sync"), ["ci@a", "c@a"]),
     ],
 )
-def test_a_hold_replaces_only_that_of_its_owner_or_of_the_same_job(second, left):
+def test_a_hold_replaces_only_one_with_the_same_owner_and_reason(second, left):
     assert owners(after(SetHold("ci@a", "sync"), second)) == left
 
 
 @pytest.mark.parametrize("caused", OF_MASTER.values(), ids=OF_MASTER)
 def test_a_short_hold_leaves_the_hold_that_its_owner_has_caused_and_release_ends_both(caused):
-    orders = SetHold("bob", "audit"), SetHold("ann", "backup", 5000)
+    orders = SetHold("bob", "audit"), SetHold("ann", caused.reason, 5000)
     held = after(*orders, held=with_own_hold(record(), caused))
     assert caused in holds_of(held)
     assert owners(after(ReleaseHold("ann"), held=held)) == ["bob"]
@@ -83,7 +83,6 @@ def test_the_master_ends_only_the_hold_that_has_expired_and_its_owner_then_ends_
     held = next_decision(at(held, 5000), 5000, MasterKnowledge()).record
     assert owners(held) == ["ann"]
     assert change_holds(at(held, 9000), ReleaseHold("backup")) is None
-    assert owners(after(ReleaseHold("backup"), held=held, now_ms=5000 + RECENT_MS)) == []
 
 
 def test_a_release_can_be_repeated():
@@ -91,28 +90,32 @@ def test_a_release_can_be_repeated():
     assert change_holds(at(held, 2000), ReleaseHold("ann")) is None
 
 
-def test_any_other_caller_ends_all_holds_and_is_refused_without_one():
-    held = after(SetHold("ann", "audit"), SetHold("bob", "sale"), ReleaseHold("eve"))
-    assert (held.hold, owners(held)) == (None, [])
-    with pytest.raises(RefusedError, match="no hold is set"):
-        after(ReleaseHold("eve"), held=held)
-
-
-def test_a_named_owner_must_exist():
+def test_a_caller_without_a_hold_ends_none_and_anothers_ends_only_by_its_owners_name():
     held = after(SetHold("ann", "audit"), SetHold("bob", "sale"))
+    assert change_holds(at(held, 2000), ReleaseHold("eve")) is None
+    assert change_holds(at(held, 2000), ReleaseHold("ann", owner="bbo")) is None
     assert owners(after(ReleaseHold("ann", owner="bob"), held=held)) == ["ann"]
-    with pytest.raises(RefusedError, match="bbo has no hold; the owners are ann and bob"):
-        after(ReleaseHold("eve", owner="bbo"), held=held)
 
 
-def test_the_advice_names_the_owner_once_a_plain_release_may_end_nothing():
-    def remedy(held):
-        return hold_blocker(held, holds_of(held)[0], 1000).remedy
+def test_the_advice_names_the_owner_because_anybody_may_follow_it():
+    (held,) = holds_of(after(SetHold("ann b", "audit")))
+    assert hold_blocker(held).remedy == "peerupgrade release --owner 'ann b'"
 
-    alone = after(SetHold("ann b", "audit"))
-    assert remedy(alone) == "peerupgrade release"
-    beside = after(SetHold("bob", "sale"), ReleaseHold("bob"), held=alone)
-    assert remedy(beside) == "peerupgrade release --owner 'ann b'"
+
+@pytest.mark.parametrize("caused", OF_MASTER.values(), ids=OF_MASTER)
+def test_an_operators_hold_outlasts_one_of_the_master_whatever_its_reason_says(caused):
+    held = with_own_hold(after(SetHold("bob", caused.reason)), caused)
+    own, _ = holds_of(held)
+    assert (own.by, own.cause, own.downgraded_from) == ("bob", HoldCause.ORDER, None)
+
+
+def test_a_hold_without_a_cause_is_read_by_the_wording_of_the_previous_release():
+    causes = [replace(hold, stated_cause=None).cause for hold in OF_MASTER.values()]
+    assert causes == [HoldCause.ABORT, HoldCause.DOWNGRADE, HoldCause.ABORTED_DOWNGRADE]
+    assert OF_MASTER["downgrade"].downgraded_from == "2.0"
+    assert Hold("ann", "audit", 1).cause is HoldCause.ORDER
+    assert is_paused_for_startup(record(pause=Hold("n1", STARTUP_NOTE, 1)))
+    assert not is_paused_for_startup(record(pause=ordered_hold("n1", STARTUP_NOTE, 1)))
 
 
 def test_what_an_older_node_sets_or_ends_takes_the_place_of_all_holds():
@@ -135,7 +138,7 @@ ORDERS = st.one_of(
 
 @given(st.lists(ORDERS, max_size=8))
 def test_the_one_hold_that_the_store_enforces_lasts_as_long_as_any(orders):
-    held = replace(record(), hold_lapsed=True)  # so that no release is refused
+    held = record()
     for order in orders:
         is_caused = isinstance(order, Hold)
         held = with_own_hold(held, order) if is_caused else after(order, held=held)
@@ -192,10 +195,6 @@ def test_no_hold_is_changed_in_a_store_that_is_not_verified(the_record):
         change_holds(snapshot(the_record), SetHold("ann", "backup"))
 
 
-def test_a_release_succeeds_after_the_hold_of_an_abort_has_ended_by_itself():
-    assert change_holds(snapshot(record(hold_lapsed=True)), ReleaseHold("ann")).hold is None
-
-
 def test_an_order_drops_the_holds_that_have_expired():
     expired = snapshot(record(hold=Hold("bob", "deploy", 1, 2)))
     request = change_holds(expired, SetHold("ann", "backup"))
@@ -212,30 +211,14 @@ def test_the_hold_after_an_abort_belongs_to_whoever_has_ordered_it(kind, aborted
 
 def test_the_hold_of_an_abort_is_released_only_as_the_last_remedy():
     caused = OF_MASTER["abort"]
-    ways = hold_blocker(with_own_hold(record(), caused), caused, 1000).ways
+    ways = hold_blocker(caused).ways
     assert [way.act for way in ways] == [Act.ROLLBACK, Act.ROLL_OUT, Act.RELEASE]
 
 
 def test_a_hold_of_the_master_replaces_only_the_earlier_one_of_its_kind():
-    held = with_holds(record(), OF_MASTER.values(), 1)
+    held = with_holds(record(), OF_MASTER.values())
     again = abort_hold(V("2.1"), "bob", 2)
     assert holds_of(with_own_hold(held, again)) == (*[*OF_MASTER.values()][1:], again)
-
-
-def test_the_record_remembers_only_recent_owners_who_have_no_hold_now():
-    ann, bob, eve = (Hold(name, "audit", 1) for name in ("ann", "bob", "eve"))
-    held = with_holds(with_holds(record(), [ann, bob], 1), [bob, eve], 1000)
-    assert held.hold_list.ended == (EndedHold("ann", 1000),)
-    later = with_holds(held, [eve], 1000 + RECENT_MS)
-    assert later.hold_list.ended == (EndedHold("bob", 1000 + RECENT_MS),)
-
-
-@pytest.mark.parametrize("stored", [None, Hold("eve", "trial", 2000)])
-@pytest.mark.parametrize(("until_ms", "ended_ms"), [(0, 1000), (9000, 9000)])
-def test_a_hold_that_an_older_node_has_ended_is_dated_by_its_own_times(until_ms, ended_ms, stored):
-    held = replace(after(SetHold("bob", "sale", until_ms)), hold=stored)
-    assert recent_owners(held, ended_ms + RECENT_MS - 1) == {"bob"}
-    assert recent_owners(held, ended_ms + RECENT_MS) == set()
 
 
 def test_a_hold_that_an_older_node_sets_after_the_last_release_counts():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holds import Hold, HoldCause
 from peerupgrade.core.model.member import MembershipState, ProcessReport, StartupNeed
 from peerupgrade.core.model.record import Downgrade, UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
@@ -15,7 +15,7 @@ from tests.core.rollouts import HEALTHY
 from tests.support.values import replace
 
 RAISING = record(floor=V("2.0"), floor_at_ms=5, upgrade=UpgradeInProgress("1.0", 1))
-PAUSE = Hold("a", "its application has not finished its startup", 50)
+PAUSE = Hold("a", "its application has not finished its startup", 50, 0, None, HoldCause.STARTUP)
 OF_OPERATOR = Hold("a", "peak", 1)
 STARTED = member("a", "2.0", health=HEALTHY)
 

@@ -16,6 +16,8 @@ from tests.support.formats import READERS, read_all
 from tests.support.releases import RELEASES, last_wheel, unpack
 
 WITH_FORMATS = [path for path in RELEASES if (path / "formats.json").exists()]
+# The owners of ended holds, which 0.6.0 remembers for a day. This release has no use for them.
+DROPPED = ".hold_list.ended"
 
 
 def missing(before, now, path=""):
@@ -24,6 +26,7 @@ def missing(before, now, path=""):
         return [
             one
             for name, value in before.items()
+            if not f"{path}.{name}".endswith(DROPPED)
             for one in missing(value, now.get(name, "nothing"), f"{path}.{name}")
         ]
     if isinstance(before, list) and isinstance(now, list) and len(before) == len(now):

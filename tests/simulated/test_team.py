@@ -4,9 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import SetHold
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.ways import Act, run
 from peerupgrade.core.reasons import cluster_reasons
 from peerupgrade.core.rollout.commands import AbortRollout
+from peerupgrade.errors import RefusedError
 from tests.sim.advice import operator
 from tests.sim.checks.coverage import Coverage
 from tests.sim.checks.judging import ViolationError
@@ -31,7 +33,9 @@ def one_hold(_snapshot, order):
 
 def refused_repetition(snapshot, order, change=operator.change_holds):
     is_idle = not isinstance(order, SetHold) and change(snapshot, order) is None
-    return change(snapshot, type(order)(order.by, owner="nobody") if is_idle else order)
+    if is_idle:
+        raise RefusedError("no hold is set", rule=Rule.NO_HOLD)
+    return change(snapshot, order)
 
 
 def any_version(*arguments, **more):

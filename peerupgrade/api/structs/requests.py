@@ -109,8 +109,7 @@ class Release(Author, frozen=True, kw_only=True):
     """A request to end holds of the acting version.
 
     Attributes:
-        owner: Whose holds end. By default, those of `by` do. If `by` has none, and has had none
-            within a day, all holds end.
+        owner: Whose holds end. By default, those of `by` do. The holds of others always stay.
     """
 
     owner: Text = ""

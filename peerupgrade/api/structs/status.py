@@ -264,6 +264,18 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
     holds: tuple[Hold, ...] = ()
 
 
+class Released(ClusterRecord, frozen=True, kw_only=True):
+    """The state of the cluster after a request to end holds.
+
+    Attributes:
+        released: The holds that the request has ended; empty if their owner had none.
+        shown_text: The result in the words of the command line and the live page.
+    """
+
+    released: tuple[Hold, ...] = ()
+    shown_text: str = ""
+
+
 class ProbeAnswer(Response, frozen=True, kw_only=True):
     """What one of an agent's probes has last received from its program.
 

@@ -9,6 +9,7 @@ from typing import Annotated, TypeAlias
 from cyclopts import Parameter
 
 from peerupgrade.api.client import Client
+from peerupgrade.api.screen_words import release_text
 from peerupgrade.api.structs.status import ClusterRecord, Hold
 from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.cli.declare import command
@@ -18,6 +19,8 @@ from peerupgrade.cli.options.strategy import warn_of_zones
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
 from peerupgrade.cli.terminal.show import print_message, print_staleness, print_table
 from peerupgrade.cli.terminal.values import moment, plain
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.errors import ExitCode, RefusedError
 
 _Period: TypeAlias = Annotated[
     str, Parameter(help="First and last day, for example 2026-12-20..2027-01-04.")
@@ -42,23 +45,22 @@ async def hold(
     is over. The command succeeds only once the order is stored so safely that a failover of the
     store cannot lose it.
 
-    Each operator has a hold of their own, and the version is held until the last one has ended. A
-    new hold replaces only your earlier one, or one with your user name and this reason from another
-    host. The command names the other holds.
+    The version is held until the last of all holds has ended. A new hold replaces only one with the
+    same owner and the same reason. The command names the other holds.
 
     Examples:
         peerupgrade hold --reason "month-end closing" --for 2h
     """
     client = connect(target)
     for_s = None if for_ is None else for_.total_seconds()
-    owner, before = author(by), await client.cluster()
-    cluster = await client.hold(by=owner, reason=reason, for_s=for_s)
+    before = await client.cluster()
+    cluster = await client.hold(by=author(by), reason=reason, for_s=for_s)
     own = next(reversed(cluster.holds), None)  # the newest
     end = moment(own.until) if own is not None and own.until else "it is released"
     target.print_outcome(
         client, f"the acting version is held at {plain(cluster.acting)} until {end}"
     )
-    # A renewal is no news, but a hold for another reason may be a colleague's under the same name.
+    # A renewal is no news, but a node of 0.6.0 also replaces the owner's holds for other reasons.
     _print_ended([one for one in before.holds if not _is_renewed(one, own)], cluster)
     _print_remaining(target, [one for one in cluster.holds if one != own])
 
@@ -66,16 +68,18 @@ async def hold(
 @command("release", responds="release")
 async def release(
     *,
-    owner: Annotated[str, option("End the holds of this operator.", "your own, or else all")] = "",
+    owner: Annotated[str, option("End the holds of this operator.", "your own")] = "",
     reason: NotedReason = "",
     by: By = None,
     target: Target = DEFAULT,
-) -> None:
+) -> int:
     """Let the acting version rise again after `peerupgrade hold`, an abort or a downgrade.
 
-    The command ends every hold that you have caused, and names those that remain. If yours has
-    expired or was released within the last day, it ends nothing and succeeds. If you have had none,
-    it ends all holds. It also succeeds once if the hold of an abort has ended by itself.
+    The command ends every hold that you have caused, and names those that remain. The holds of
+    others end only with --owner.
+
+    The exit code is 5 if nothing was released although a hold remains. With --by it is 0 then, too,
+    so that a script can always end with this command.
 
     Examples:
         peerupgrade release
@@ -83,12 +87,19 @@ async def release(
     """
     client, caller = connect(target), author(by)
     before = await client.cluster()
-    cluster = await client.release(by=caller, reason=reason, owner=owner)
-    is_idle = cluster.holds == before.holds != ()
-    nothing = f"the hold of {plain(owner or caller)} has ended already, so nothing is released"
-    target.print_outcome(client, nothing if is_idle else "the hold is released")
-    _print_ended(before.holds, cluster)
+    owner = owner or caller  # without an owner, a node of 0.6.0 may end the holds of everybody
+    try:
+        cluster: ClusterRecord = await client.release(by=caller, reason=reason, owner=owner)
+    except RefusedError as refusal:
+        if refusal.rule != Rule.NO_HOLD:  # which is how 0.6.0 says that nothing was released
+            raise
+        cluster = await client.cluster()
+    released = [one for one in before.holds if one.by == owner]
+    target.print_outcome(client, release_text(owner, len(released)))
+    _print_ended(released, cluster)
     _print_remaining(target, cluster.holds)
+    is_still_held = bool(cluster.holds) and not released
+    return ExitCode.NOT_SETTLED if is_still_held and by is None else ExitCode.OK
 
 
 def _is_renewed(earlier: Hold, own: Hold | None) -> bool:

@@ -11,7 +11,6 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.holders import holds_of, is_of_downgrade
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.notes import read_downgraded
 from peerupgrade.core.model.service import fails_with
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
@@ -29,7 +28,7 @@ def without_unwanted_raise(blockers: list[Blocker], snapshot: Snapshot) -> list[
         return blockers
     record = snapshot.record
     held = next(filter(is_of_downgrade, holds_of(record)), None)
-    left = held and read_downgraded(held.reason)
+    left = held and held.downgraded_from
     # A later change may have been baking at the downgrade. Its release is no correction either.
     is_uncorrected = held is not None and has_raise_ahead(snapshot) and _predates(snapshot, held)
     would_return = left is not None and (left == str(lowest_installed(snapshot)) or is_uncorrected)
@@ -43,12 +42,12 @@ def without_unwanted_raise(blockers: list[Blocker], snapshot: Snapshot) -> list[
 
     def corrected(blocker: Blocker) -> Blocker:
         if held and would_return and is_blocker_of(held, blocker):
-            release = release_remedy(record, [held], snapshot.now_ms)
+            release = release_remedy([held])
             deploy = install(record.acting, words=f"deploy {record.acting} or a corrected release")
             finish = deploy.only(If.AT_FAULT).before(release)
             return replace(blocker, ways=(finish, release.to(f"return to {left}")))
         if held and is_halfway and is_blocker_of(held, blocker):
-            release = release_remedy(record, [held], snapshot.now_ms)
+            release = release_remedy([held])
             return replace(blocker, ways=(SEE_OTHERS, release.only(If.DEPLOYED)))
         if newest and is_halfway and blocker.code is older_version.code:
             direction = f"the cluster was downgraded from {left}"

@@ -204,8 +204,8 @@ class SetHold(Struct, frozen=True):
 class ReleaseHold(Struct, frozen=True):
     """End holds or, with `kind` "pause", a pause of the conversion.
 
-    The store ends all holds. So a node turns this into `SetHolds`, which ends those of `owner`, by
-    default of `by`.
+    The store ends all holds. So a node turns this into `SetHolds`, which ends only those of
+    `owner`, by default of `by`.
     """
 
     by: str

@@ -1,6 +1,6 @@
 """Who holds the acting version. Only this module reads and writes the holds of the record (R97).
 
-Theory of operation: each operator has a hold of their own, and so have an abort and a downgrade.
+Theory of operation: each operator has holds of their own, and so have an abort and a downgrade.
 The acting version is held until the last of them has ended.
 
 The store enforces the single field `hold`. So that field has a summary, which lasts as long as any
@@ -17,16 +17,11 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from peerupgrade.core.model.holds import EndedHold, Hold, HoldList
-from peerupgrade.core.model.notes import is_given_up_note, read_downgraded
+from peerupgrade.core.model.holds import Hold, HoldCause, HoldList, ordered_hold
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Version
 
 _Record = TypeVar("_Record", bound=ClusterRecord)
-
-# A script releases its hold when its work is done, which can be hours after the hold has expired.
-RECENT_MS = 86_400_000
-_ENDED_MAX = 20  # every change of the record carries them to every node
 
 
 def holds_of(record: ClusterRecord) -> tuple[Hold, ...]:
@@ -40,62 +35,40 @@ def holds_of(record: ClusterRecord) -> tuple[Hold, ...]:
     return listed.holds if listed is not None and _fits(listed, record.hold) else (record.hold,)
 
 
-def recent_owners(record: ClusterRecord, now_ms: int) -> set[str]:
-    """Return who has had a hold that has expired, or was released or replaced, within a day."""
-    return {one.by for one in _ended(record) if now_ms < one.at_ms + RECENT_MS}
-
-
-def with_holds(record: _Record, holds: Iterable[Hold], now_ms: int) -> _Record:
-    """Return the record with exactly these holds. It remembers the owners of those that end."""
+def with_holds(record: _Record, holds: Iterable[Hold]) -> _Record:
+    """Return the record with exactly these holds."""
     kept = tuple(holds)
-    owners = {hold.by for hold in kept}
-    ended = [*_ended(record), *(EndedHold(hold.by, now_ms) for hold in holds_of(record))]
-    latest = {one.by: one for one in sorted(ended, key=lambda one: one.at_ms)}
-    recent = (one for one in latest.values() if now_ms < one.at_ms + RECENT_MS)
-    remembered = sorted((one for one in recent if one.by not in owners), key=lambda one: one.at_ms)
-    listed = HoldList(kept, tuple(remembered[-_ENDED_MAX:]))
-    return replace(record, hold=_summary(kept), hold_list=listed)
+    return replace(record, hold=_summary(kept), hold_list=HoldList(kept))
 
 
 def with_own_hold(record: _Record, hold: Hold) -> _Record:
     """Return the record with a hold that the master sets, as after an abort or a downgrade.
 
-    It replaces only an earlier hold of its kind, whose release is no longer the one in question.
+    It replaces only an earlier hold with its cause, whose release is no longer the one in question.
     """
-    others = (one for one in holds_of(record) if _kind(one) != _kind(hold))
-    return with_holds(record, (*others, hold), hold.at_ms)
+    others = (one for one in holds_of(record) if one.cause is not hold.cause)
+    return with_holds(record, (*others, hold))
 
 
-def without_holds(record: _Record, is_ended: Callable[[Hold], bool], now_ms: int) -> _Record:
+def without_holds(record: _Record, is_ended: Callable[[Hold], bool]) -> _Record:
     """Return the record without some of its holds."""
-    return with_holds(record, (hold for hold in holds_of(record) if not is_ended(hold)), now_ms)
+    return with_holds(record, (hold for hold in holds_of(record) if not is_ended(hold)))
 
 
 def with_changed_holds(record: _Record, change: Callable[[Hold], Hold]) -> _Record:
     """Return the record with `change` applied to each of its holds, none of which ends."""
     changed = tuple(map(change, holds_of(record)))
-    if not changed:
-        return record
-    return replace(record, hold=_summary(changed), hold_list=HoldList(changed, _ended(record)))
+    return with_holds(record, changed) if changed else record
 
 
 def is_of_abort(hold: Hold) -> bool:
     """True for the hold that keeps the acting version from rising to a rejected release."""
-    return hold.release is not None
+    return hold.cause is HoldCause.ABORT
 
 
 def is_of_downgrade(hold: Hold) -> bool:
     """True for the hold that keeps the acting version where a downgrade has lowered it to."""
-    return read_downgraded(hold.reason) is not None
-
-
-def is_of_operator(hold: Hold) -> bool:
-    """True for a hold that the command `hold` has set, and not the master."""
-    return not any(_kind(hold))
-
-
-def _kind(hold: Hold) -> tuple[bool, ...]:
-    return is_of_abort(hold), is_of_downgrade(hold), is_given_up_note(hold.reason)
+    return hold.cause is HoldCause.DOWNGRADE
 
 
 def held_release(record: ClusterRecord) -> Version | None:
@@ -111,7 +84,8 @@ def _summary(holds: tuple[Hold, ...]) -> Hold | None:
     # Without its list, the hold of an abort would end by itself, although a timed one may be left.
     # mutant: R97 summary
     if is_of_abort(lasting):
-        return Hold(lasting.by, "a rollout was aborted, and there are other holds", lasting.at_ms)
+        reason = "a rollout was aborted, and there are other holds"
+        return ordered_hold(lasting.by, reason, lasting.at_ms)
     return lasting
 
 
@@ -123,13 +97,3 @@ def _fits(listed: HoldList, stored: Hold) -> bool:
 
 def _mark(hold: Hold) -> tuple[str, int, int]:
     return hold.by, hold.at_ms, hold.until_ms
-
-
-def _ended(record: ClusterRecord) -> tuple[EndedHold, ...]:
-    listed = record.hold_list
-    if listed is None:
-        return ()
-    if record.hold is not None and _fits(listed, record.hold):
-        return listed.ended
-    # These have ended with their summary, at a time that nothing has noted.
-    return (*listed.ended, *(EndedHold(one.by, one.until_ms or one.at_ms) for one in listed.holds))

@@ -4,8 +4,8 @@ A member reports why it has not switched in `Member.failure`, and why its progra
 `Health.note`. Both fields are text in the store, and a master of another release may read them. So
 the wording below is part of the protocol and must not change. Only this module knows it: rules
 decide on the types and predicates below. The same applies to the note of a turn that waits for its
-prepare step, to the reason of the hold after a downgrade, and to the reason why a bake time has
-started over.
+prepare step, and to the reason why a bake time has started over. A hold has its cause as a field,
+but 0.6.0 recognizes the holds of the master by their reason, so that wording must stay, too.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ def is_samples_note(note: str) -> bool:
 
 
 def is_startup_note(note: str) -> bool:
-    """True for the health note of an application in its startup, and for the pause for it (R68)."""
+    """True for the health note of an application in its startup (R68)."""
     return note == STARTUP_NOTE
 
 

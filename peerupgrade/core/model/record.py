@@ -260,8 +260,8 @@ class ClusterRecord(Struct, frozen=True):
     schema_bakes: tuple[SchemaBake, ...] = ()
     # The stopped nodes that the raise waits for. A wiped store gets them back from here (R70).
     awaited: tuple[StoppedNode, ...] = ()
-    # Whether the hold of an abort has ended by itself. `peerupgrade release` then still
-    # succeeds once, so that a script can run it after every abort.
+    # Whether the hold of an abort has ended by itself. Without this, a node of 0.6.0 would refuse
+    # the `release` with which a script ends after every abort.
     hold_lapsed: bool = False
     back_conversion: BackConversion | None = None
     migration_notes: tuple[MigrationNote, ...] = ()

@@ -21,7 +21,7 @@ from peerupgrade.core.model.holders import (
     with_own_hold,
     without_holds,
 )
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holds import Hold, HoldCause
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.notes import abort_note
 from peerupgrade.core.model.record import ClusterRecord
@@ -32,12 +32,12 @@ from peerupgrade.core.raising.blockers import raise_target
 
 def abort_hold(release: Version, by: str, now_ms: int) -> Hold:
     """Return the hold that keeps the acting version from rising to a rejected release."""
-    return Hold(by, abort_note(release.text), now_ms, release=release)
+    return Hold(by, abort_note(release.text), now_ms, 0, release, HoldCause.ABORT)
 
 
-def without_abort_hold(record: ClusterRecord, now_ms: int) -> ClusterRecord:
+def without_abort_hold(record: ClusterRecord) -> ClusterRecord:
     """Return the record after the hold of an abort has ended by itself."""
-    return replace(without_holds(record, is_of_abort, now_ms), hold_lapsed=True)
+    return replace(without_holds(record, is_of_abort), hold_lapsed=True)
 
 
 def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
@@ -57,7 +57,7 @@ def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
         if held is None and not last.was_held:
             return record
         # No rejected release is next any longer. If the hold stayed, it would block a good release.
-        ended = without_abort_hold(record, now_ms) if held else record  # mutant: R46 ends
+        ended = without_abort_hold(record) if held else record  # mutant: R46 ends
         return replace(ended, rollout_end=replace(last, was_held=False))
     # If `was_held` is set and the hold is gone, an operator has ended it, and that decision stands.
     is_due = target > record.acting and is_rejected_release(record, target) and not last.was_held

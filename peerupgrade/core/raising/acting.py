@@ -299,7 +299,7 @@ def _follow_clock(
     if pulled_back := after_step_back(record, now_ms):  # mutant: R95 record
         return Decision(DecisionKind.CLOCK_STEPPED, pulled_back, "back")
     if any(hold.has_expired(now_ms) for hold in holds_of(record)):
-        ended = without_holds(record, lambda hold: hold.has_expired(now_ms), now_ms)
+        ended = without_holds(record, lambda hold: hold.has_expired(now_ms))
         return Decision(DecisionKind.HOLD_ENDED, ended)
     return None
 

@@ -366,7 +366,7 @@ def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
     """
     for hold in holds_of(record):
         if not hold.has_expired(now_ms):
-            yield cluster.hold(record, hold, now_ms)
+            yield cluster.hold(hold)
     freeze = record.freeze_at(now_ms)
     # A freeze stops every raise, except for the return from a downgrade that a program has refused.
     # That return only undoes a change.
@@ -704,7 +704,7 @@ def _back_conversion_blockers(snapshot: FormedSnapshot, now_ms: int) -> list[Blo
     The hold and the members with the older release are not reported, because they are intended.
     """
     record, found = snapshot.record, _data_blockers(snapshot, snapshot.record, now_ms)
-    found = [data.converting_back(blocker, record, snapshot.now_ms) for blocker in found]
+    found = [data.converting_back(blocker, record) for blocker in found]
     others = hook_blockers(snapshot, now_ms) + settle_blockers(snapshot)
     return _peer_blockers(snapshot) + found + others
 

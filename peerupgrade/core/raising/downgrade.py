@@ -50,7 +50,7 @@ from peerupgrade.core.data.readers import stored_documents
 from peerupgrade.core.messages.requests import SetDowngrade
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holders import with_own_hold
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holds import Hold, HoldCause
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.names import names_in_prose, natural_key
@@ -457,9 +457,13 @@ def lower_acting(
     )
     rollout = requested.rollout or record.rollout
     if rollout is None:
-        reason = downgrade_note(record.acting.text, requested.reason)
+        left = record.acting.text
+        reason = downgrade_note(left, requested.reason)
+        hold = Hold(
+            requested.by, reason, now_ms, stated_cause=HoldCause.DOWNGRADE, left_version=left
+        )
         # Without a hold, the master would raise the version again at once.
-        return with_own_hold(lowered, Hold(requested.by, reason, now_ms))  # mutant: R22d
+        return with_own_hold(lowered, hold)  # mutant: R22d
     if not has_nodes:
         lowered = with_own_hold(lowered, abort_hold(record.acting, requested.by, now_ms))
     return replace(lowered, rollout=replace(rollout, lowers_later=False))

@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from peerupgrade.core.data.progress import due_hooks
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holds import Hold, HoldCause
 from peerupgrade.core.model.member import Member, MembershipState, StartupNeed
-from peerupgrade.core.model.notes import STARTUP_NOTE, is_startup_note
+from peerupgrade.core.model.notes import STARTUP_NOTE
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot
 from peerupgrade.core.raising.undisturbed import unready_members
@@ -36,12 +36,14 @@ def pause_at_raise(snapshot: FormedSnapshot, now_ms: int) -> Hold | None:
     """Return the pause that the record gets together with a higher acting version."""
     # Without a pause, migrations would rule out a downgrade for a release that may never start.
     names = waiting_startups(snapshot)  # mutant: R68
-    return snapshot.record.pause or (Hold(min(names), STARTUP_NOTE, now_ms) if names else None)
+    if snapshot.record.pause is not None or not names:
+        return snapshot.record.pause
+    return Hold(min(names), STARTUP_NOTE, now_ms, stated_cause=HoldCause.STARTUP)
 
 
 def is_paused_for_startup(record: ClusterRecord) -> bool:
     """True if the acting version rose for a startup, and no startup has succeeded since."""
-    return record.pause is not None and is_startup_note(record.pause.reason)
+    return record.pause is not None and record.pause.cause is HoldCause.STARTUP
 
 
 def has_startup_succeeded(snapshot: FormedSnapshot) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.base.wording.sentences import counted
-from peerupgrade.core.model.holders import holds_of, is_of_abort, recent_owners
+from peerupgrade.core.model.holders import is_of_abort
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import Crash, Member
 from peerupgrade.core.model.notes import read_older_joined
@@ -35,10 +35,10 @@ from peerupgrade.core.reasons.codes import Blocker, Trait, reason
 _SETBACKS_MAX = 3  # a bake time that has started over so often needs an operator
 
 
-@reason("`peerupgrade release`", Trait.EXPECTED)
-def hold(record: ClusterRecord, held: Hold, now_ms: int) -> Blocker:
+@reason("`peerupgrade release --owner NAME`", Trait.EXPECTED)
+def hold(held: Hold) -> Blocker:
     """An operator, an abort or a downgrade holds the acting version."""
-    release = release_remedy(record, [held], now_ms)
+    release = release_remedy([held])
     ways = (ROLL_BACK, ROLL_OUT_FIX, release.only(If.TRUSTED)) if is_of_abort(held) else (release,)
     return Blocker(hold.code, "", held.at_ms, _hold_evidence(held), ways)
 
@@ -52,15 +52,9 @@ def _hold_evidence(held: Hold) -> str:
     return f"{held.by} holds the acting version: {held.reason}"
 
 
-def release_remedy(record: ClusterRecord, holds: Iterable[Hold], now_ms: int) -> Way:
-    """Return the commands that end these holds, whoever runs them.
-
-    A plain `release` does that only if nobody else has a hold, or has recently had one.
-    """
-    owners = list(dict.fromkeys(held.by for held in holds))
-    everyone = {*(held.by for held in holds_of(record)), *recent_owners(record, now_ms)}
-    if len(everyone) == 1:
-        return run(Act.RELEASE)
+def release_remedy(holds: Iterable[Hold]) -> Way:
+    """Return the commands that end these holds, whoever runs them."""
+    owners = dict.fromkeys(held.by for held in holds)
     first, *others = (run(Act.RELEASE, "--owner", shell_word(owner)) for owner in owners)
     return first.before(*others)
 

@@ -63,7 +63,7 @@ def data_version_pending(record: ClusterRecord) -> Blocker:
     )
 
 
-def converting_back(blocker: Blocker, record: ClusterRecord, now_ms: int) -> Blocker:
+def converting_back(blocker: Blocker, record: ClusterRecord) -> Blocker:
     """Return a blocker of a conversion, adapted to records that are converted back."""
     if record.downgraded_from is None:
         return blocker.noting(
@@ -71,7 +71,7 @@ def converting_back(blocker: Blocker, record: ClusterRecord, now_ms: int) -> Blo
             " or because a server has lost writes"
         )
     abort, holds = run(Act.ABORT) if record.rollout else None, holds_of(record)
-    abort = abort or (release_remedy(record, holds, now_ms) if holds else None)
+    abort = abort or (release_remedy(holds) if holds else None)
     ways = (abort.to(f"return to {record.downgraded_from}"),) if abort else ()
     noted = blocker.noting(f"{record.acting} may serve once all records are converted back")
     return replace(noted, ways=(*blocker.ways, *ways))

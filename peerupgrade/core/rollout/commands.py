@@ -312,7 +312,7 @@ def _roll_back_ended(
     if last is None or not isinstance(command, AbortRollout) or not command.rollback:
         ways = (*_rollback_remedies(snapshot), start)
         if record.converting_back_from is not None and (holds := holds_of(record)):
-            release = release_remedy(record, holds, snapshot.now_ms)
+            release = release_remedy(holds)
             ways = (release.to("stop converting the records back"),)
         raise Refusal("no rollout is under way", Rule.NO_ROLLOUT, *ways)
     check_obstacles(requested_obstacles(record))

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import good_release, release_to_restore
 from peerupgrade.core.model.holders import held_release, with_own_hold
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holds import Hold, HoldCause
 from peerupgrade.core.model.member import StoppedNode
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.notes import given_up_note
@@ -211,7 +211,7 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
         end = replace(end, given_up=rejected_after(snapshot, rollout))
         end = replace(end, unprepared=restored_unprepared(snapshot))
         if end.has_succeeded and held_release(record) == rollout.version:
-            record = without_abort_hold(record, now_ms)
+            record = without_abort_hold(record)
     hold = _due_hold(snapshot, rollout, now_ms)
     # The rollout has kept the acting version from rising. Without a hold in its place, the version
     # would rise the moment that the rollout ends, or that somebody else's hold does.
@@ -242,7 +242,8 @@ def _due_hold(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Hold |
             is_half_done = is_switch_refused(snapshot) or snapshot.record.converting_back_from
             if would_rise and not is_half_done:
                 never = given_up_note(rollout.title, rollout.version.text)
-                return Hold(rollout.aborted_by or rollout.by, never, now_ms)
+                by = rollout.aborted_by or rollout.by
+                return Hold(by, never, now_ms, stated_cause=HoldCause.ABORTED_DOWNGRADE)
             return None
         case RolloutKind.UPGRADE:
             # A raise cannot be undone, and the abort has ended the checks and the bake time.

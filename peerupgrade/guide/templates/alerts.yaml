@@ -15,7 +15,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.by }} has held the acting version for a day"
-          description: "If it is no longer needed: peerupgrade release"
+          description: "If it is no longer needed: peerupgrade release --owner '{{ $labels.by }}'"
 
       - alert: NodeDoesNotOperate
         expr: peerupgrade_node_ready == 0

@@ -12,7 +12,7 @@ if releases and (record[request.kind] or '') == '' and not has_lapsed then
   return refused('no_' .. request.kind)
 end
 local hold = releases and '' or cjson.encode(
-  {by = request.by, reason = request.reason, at_ms = text(now_ms), until_ms = request.until_ms})
+  {by = request.by, reason = request.reason, at_ms = text(now_ms), until_ms = request.until_ms, stated_cause = 'order'})
 write({revision = text(record.revision + 1), [request.kind] = hold, hold_lapsed = has_lapsed and '' or nil},
   KINDS[request.kind][releases and 2 or 1], request.by, request.reason)
 return reply('done')
