@@ -13,7 +13,7 @@ from peerupgrade.cli.declare import DECLARED, Declared
 # The packages with commands. The most used modules come first, and the others by name.
 _GROUPS: Mapping[str, tuple[str, ...]] = {
     "run": ("node", "init", "demo"),
-    "inspect": ("status", "live", "members"),
+    "inspect": ("status", "history", "live", "members"),
     "change": (
         *("upgrade_plan", "upgrade", "upgrade_timeline", "upgrade_logs", "rollback", "fleet"),
         *("hold_and_freeze", "exclude_and_slot", "shared_data"),
