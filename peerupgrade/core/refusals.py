@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.core.messages.replies import Refused
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.levels import OLDEST_PEER
 from peerupgrade.core.model.member import Member, MembershipState, health_text, is_healthy
 from peerupgrade.core.model.names import join_names
@@ -17,7 +18,6 @@ from peerupgrade.core.model.schemes import first_difference, have_nothing_in_com
 from peerupgrade.core.model.stored import Stored
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
-    A_WORKING_RELEASE,
     ASK_WHY,
     Act,
     If,
@@ -86,7 +86,9 @@ def format_message(release: Version, stored: Stored) -> tuple[str, Way]:
         f"first deploy a release that still registers format {stored.format} of"
         f" {stored.collection!r}, such as one that was skipped, and let its upgrade finish"
     )
-    return f"release {release} cannot read {stored}", install(A_WORKING_RELEASE, words=words)
+    return f"release {release} cannot read {stored}", install(
+        advised.A_WORKING_RELEASE, words=words
+    )
 
 
 def may_be_foreign(scheme: str, record: ClusterRecord) -> bool:
@@ -293,7 +295,8 @@ def scheme_message(outcome: str, own: str, cluster: str) -> tuple[str, str]:
         hint += (
             f". The same holds for changes: list {theirs} before {ours}. But to revert {theirs}"
             " while it is not active, first deploy a list that ends before it, because the cluster"
-            " forgets a name only when no member has it; peerupgrade hold gives you time for that"
+            " forgets a name only when no member has it. To get time for that, run"
+            " `peerupgrade hold --reason revert`"
         )
     if have_nothing_in_common(own, cluster):
         why, hint = f"{why}, and the lists have no name in common", f"{_OWN_CLUSTER} {hint}"

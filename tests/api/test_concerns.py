@@ -9,6 +9,7 @@ from peerupgrade.api.assessing import concerns_of
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.ways import Act, run
 from peerupgrade.core.reasons import member_reasons, rollout_reasons
 from tests.core.builders import V, member
@@ -44,17 +45,17 @@ GONE = (
         ),
         (
             lambda name: member_reasons.suspended(
-                name, f"drain failed on {name}: no /srv/{name}", run(Act.SKIP, node=name), 0
+                name, f"drain failed on {name}: no /srv/{name}", run(advised.Skip(), name), 0
             ),
             "drain failed on n1: no /srv/n1; the same holds for n2 and n10",
             "peerupgrade upgrade skip n1 n2 n10",
         ),
         (
             lambda name: member_reasons.suspended(
-                name, "it failed", run(Act.RETURN_SLOT, node=name), 0
+                name, "it failed", run(advised.ReturnSlot("unused"), name), 0
             ),
             "it failed; the same holds for n2 and n10",
-            "peerupgrade slot return n1, and likewise for n2 and n10",
+            "peerupgrade slot return n1 --unused, and likewise for n2 and n10",
         ),
     ],
     ids=["older", "away", "output and command", "command for one node"],
@@ -68,7 +69,7 @@ def test_a_blocker_of_several_nodes_is_worded_for_all(describe, evidence, remedy
 def test_a_command_names_only_the_first_of_many_nodes():
     names = [f"n{number}" for number in range(1, 7)]
     failed = (
-        member_reasons.suspended(one, "it failed", run(Act.SKIP, node=one), 0) for one in names
+        member_reasons.suspended(one, "it failed", run(advised.Skip(), one), 0) for one in names
     )
     (concern,) = concerns_of([Blocker.of(blocker, urgent=False) for blocker in failed])
     assert concern.remedy.startswith("peerupgrade upgrade skip n1, and likewise for n2")
@@ -169,5 +170,5 @@ def test_the_headline_does_not_wait_for_hosts_whose_older_release_is_the_right_o
         return make_headline([Blocker.of(blocker, urgent=False)]).of_why
 
     assert headline(older("n1")) == "Waiting for n1"
-    beside_rejected = replace(older("n1"), ways=(run(Act.ROLLBACK, "1.0"),))
+    beside_rejected = replace(older("n1"), ways=(run(advised.RollBack(V("1.0"))),))
     assert headline(beside_rejected) == "Waiting for an operator"

@@ -7,10 +7,12 @@ import pytest
 
 from peerupgrade.api.responses import cluster_record
 from peerupgrade.api.structs.status import Blocker, Doctor, Finding, Hold, UpgradeInProgress
-from peerupgrade.core.model import holds
+from peerupgrade.core.model import advised, holds
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.core.model.ways import Way
+from peerupgrade.core.model.ways import change, run
+from peerupgrade.core.reasons import codes
+from peerupgrade.core.reasons.rollout_reasons import soaking
 
 HOLD = holds.Hold("ann", "closing", 1000)
 
@@ -42,8 +44,10 @@ def test_a_record_has_its_freezes_and_its_repartition():
     assert (shown.repartition.to, shown.repartition.moving) == (4, False)
 
 
-def test_a_remedy_has_all_its_fields_in_json_even_when_they_are_empty():
-    blocker = Blocker(ways=(Way("wait", then=(Way("look"),)),))
+def test_a_remedy_has_exactly_its_released_fields_in_json_even_when_they_are_empty():
+    advice = change(soak_ms=0).before(run(advised.Resume()))
+    blocker = Blocker.of(codes.Blocker(soaking.code, "", 0, "", (advice,)), urgent=False)
     [way] = msgspec.to_builtins(blocker)["ways"]
     fields = {"act", "nodes", "arguments", "words", "condition", "purpose", "then"}
     assert way.keys() == way["then"][0].keys() == fields
+    assert (way["act"], way["arguments"]) == ("upgrade change", ("--soak", "0s"))

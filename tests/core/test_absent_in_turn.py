@@ -4,15 +4,16 @@ import pytest
 
 from peerupgrade.core.explain.missing_members import with_missing_members
 from peerupgrade.core.explain.why import explain, find_blockers
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.rollout import TurnState, TurnStep
-from peerupgrade.core.model.ways import Act, run, wait
+from peerupgrade.core.model.ways import run, wait
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.rollout_reasons import step_runs, under_way
 from tests.core.builders import are_down, member, with_dead
 from tests.core.rollouts import NOW_MS, at, brought, rollout, turn, view
 from tests.core.turns import OLD, back
 
-HURRY = run(Act.ABORT, "--now")
+HURRY = run(advised.Abort(now=True))
 
 
 def ways_left(blocker, down):
@@ -23,7 +24,7 @@ def ways_left(blocker, down):
 
 @pytest.mark.parametrize(("down", "may_skip"), [("", True), ("b", True), ("a", False)])
 def test_a_skip_is_not_advised_for_a_node_that_could_not_end_its_turn(down, may_skip):
-    skip = run(Act.SKIP, node="a")
+    skip = run(advised.Skip(), "a")
     step = Blocker(step_runs.code, "a", 0, "a installs", (wait(), skip))
     assert (skip in ways_left(step, down)) is may_skip
 

@@ -7,6 +7,7 @@ from peerupgrade.api.responses import why_response
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.explain.why import explain
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import (
@@ -148,14 +149,19 @@ def test_the_headline_promises_progress_only_if_waiting_suffices_and_nothing_fai
 
 def test_a_command_is_offered_only_if_its_rule_accepts_it():
     running = view(member("a"), member("b"), rollout=rollout())
-    asked = run(Act.RESUME), run(Act.RETRY, node="a"), run(Act.END_BAKE), run(Act.ABORT)
-    assert Offers(running).of(asked) == (run(Act.ABORT),)
+    asked = (
+        run(advised.Resume()),
+        run(advised.Retry(), "a"),
+        run(advised.EndBake()),
+        run(advised.Abort()),
+    )
+    assert Offers(running).of(asked) == (run(advised.Abort()),)
 
 
 def test_the_host_that_a_release_has_broken_is_not_to_be_excluded_before_the_rollback():
     members = brought("a", health=health()), member("b")
-    advised = acts(told(view(*members, rollout=rollout()), dead="a"), "a")
-    assert (Act.ROLLBACK in advised, Act.EXCLUDE in advised) == (True, False)
+    offered = acts(told(view(*members, rollout=rollout()), dead="a"), "a")
+    assert (Act.ROLLBACK in offered, Act.EXCLUDE in offered) == (True, False)
 
 
 def test_a_pause_is_not_simply_to_be_resumed_because_its_node_was_excluded():
@@ -172,7 +178,7 @@ def test_a_rollback_is_not_simply_advised_again_if_its_release_has_broken_a_node
     shown = view(*members, rollout=None, rollout_end=last, level=HIGHEST_LEVEL)
     ways = [way for one in told(shown) for way in one.ways]
     assert {way.condition for way in ways if way.act == Act.ROLLBACK} == {If.OLDER_WORKS}
-    assert run(Act.ROLL_OUT, "2.0") in ways
+    assert run(advised.RollOut(V("2.0"))) in ways
 
 
 def test_a_rollout_does_not_promise_to_repair_a_node_that_has_its_release_already():
@@ -201,7 +207,7 @@ def test_skips_do_not_spread_an_older_release_that_fails(way_back, stop):
     assert [way.condition for way in failed.ways] == ["", If.OLDER_BROKEN, If.OLDER_WORKS]
     assert f"{stop}; or" in failed.remedy
     (last,) = (one for one in told(going_back(way_back)) if one.subject == "a")
-    assert run(Act.SKIP, node="a").to("end the rollback") in last.ways
+    assert run(advised.Skip(), "a").to("end the rollback") in last.ways
 
 
 def test_the_refusal_of_a_hotfix_says_how_to_end_a_stuck_rollback():

@@ -175,4 +175,6 @@ def test_only_a_worker_for_all_queues_makes_a_count_unnecessary():
 def test_a_rollback_before_the_raise_says_how_to_keep_the_gate_closed(bake):
     state = snapshot(record(bake=bake), new(ephemeral=True))
     (obstacle,) = rollout_obstacles(state, StartDowngrade(V("1.0"), "ann"))
-    assert ("`peerupgrade hold` keeps it" in obstacle.evidence) == (bake is not None)
+    assert ("`peerupgrade hold --reason rollback` keeps it" in obstacle.evidence) == (
+        bake is not None
+    )

@@ -4,17 +4,28 @@ import pytest
 
 from peerupgrade.core.explain.caution import failing_members, with_caution
 from peerupgrade.core.liveness.verdicts import Verdict
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Crash, Health, HealthState, MembershipState, Tombstone
 from peerupgrade.core.model.rollout import TurnState, TurnStep
-from peerupgrade.core.model.ways import ROLL_BACK, Act, If, Way, exclude, fix, install, run, wait
+from peerupgrade.core.model.ways import (
+    ROLL_BACK,
+    Act,
+    If,
+    change,
+    exclude,
+    fix,
+    install,
+    run,
+    wait,
+)
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.rollout_reasons import paused
 from tests.core.builders import V, are_down, member
 from tests.core.rollouts import UNKNOWN, at, brought, ended, health, names, rollout, turn, view
 from tests.support.values import replace
 
-SKIP, RESUME, REPAIR = run(Act.SKIP, node="a"), run(Act.RESUME), fix("fix the cause")
+SKIP, RESUME, REPAIR = run(advised.Skip(), "a"), run(advised.Resume()), fix("fix the cause")
 WAIT = wait("wait until another node serves")
 ONE_FAILED_PROBE = Health(HealthState.HEALTHY, "503")
 ROLLBACK = rollout(rollback=True, last_good=V("1.0"))
@@ -89,7 +100,7 @@ def test_a_dead_host_may_be_skipped_if_the_last_host_has_had_its_turn():
 
 
 def test_the_last_host_may_be_skipped_itself():
-    shown, both = view(member("a"), member("b", health=health())), Way(Act.SKIP, ("a", "b"))
+    shown, both = view(member("a"), member("b", health=health())), run(advised.Skip(), "a", "b")
     assert judged(shown, both).ways == (both,)
     assert judged(shown, SKIP, dead="a", verdict=Verdict.STOPPED).ways == (SKIP,)
 
@@ -137,7 +148,7 @@ def test_a_skip_is_not_advised_if_a_downgrade_would_still_wait_for_the_dead_host
 
 def test_a_cluster_in_which_both_releases_fail_is_shown_how_to_stop():
     shown = view(BROKEN, member("b", health=health()))
-    stop = run(Act.ABORT).to("give up").only(If.BOTH_BROKEN)
+    stop = run(advised.Abort()).to("give up").only(If.BOTH_BROKEN)
     assert judged(shown, ROLL_BACK).ways == (ROLL_BACK, stop)
     assert judged(shown, REPAIR).ways == (REPAIR,)
 
@@ -210,7 +221,7 @@ def test_a_rejected_release_that_no_member_has_is_not_said_to_be_anywhere():
 
 @pytest.mark.parametrize(("budget", "is_advised"), [(2, True), (3, False)])
 def test_no_budget_is_advised_that_would_take_all_members_down(budget, is_advised):
-    way = run(Act.CHANGE, "--budget", budget)
+    way = change(budget=budget)
     assert (way in judged(view(*map(member, "abc")), way).ways) == is_advised
 
 

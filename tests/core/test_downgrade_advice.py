@@ -5,6 +5,7 @@ import pytest
 from peerupgrade.core.data.open_jobs import BacklogCount, JobGroup
 from peerupgrade.core.explain.refused_release import refused_release, release_of_workers
 from peerupgrade.core.explain.unwanted_raise import without_unwanted_raise
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.holders import holds_of, with_holds
 from peerupgrade.core.model.holds import Hold
@@ -35,36 +36,36 @@ HELD = with_holds(
 )
 OF_DOWNGRADE, OF_BOB = (hold(one) for one in holds_of(HELD))
 OLDER = Blocker(older_version.code, "a", 1, "a has 1.0", (install(NEW, "a"),))
-RELEASE = run(Act.RELEASE, "--owner", "ann")
+RELEASE = run(advised.Release("ann"))
 
 
-def advised(blocker, *members, held=HELD):
+def advice_for(blocker, *members, held=HELD):
     own, of_bob = without_unwanted_raise([blocker, OF_BOB], snapshot(held, *members))
     assert of_bob == OF_BOB
     return own
 
 
 def test_a_release_that_would_undo_the_downgrade_is_not_the_first_advice():
-    finish, undo = advised(OF_DOWNGRADE, member("a", "2.0")).ways
+    finish, undo = advice_for(OF_DOWNGRADE, member("a", "2.0")).ways
     assert (finish.act, finish.arguments, finish.then) == (Act.INSTALL, ("1.0",), (RELEASE,))
     assert undo == RELEASE.to("return to 2.0")
 
 
 def test_halfway_through_a_downgrade_the_older_release_is_deployed_first():
     members = member("a"), member("b", "2.0"), member("c", "2.0")
-    assert advised(OF_DOWNGRADE, *members).ways == (SEE_OTHERS, RELEASE.only(If.DEPLOYED))
-    older = advised(OLDER, *members)
+    assert advice_for(OF_DOWNGRADE, *members).ways == (SEE_OTHERS, RELEASE.only(If.DEPLOYED))
+    older = advice_for(OLDER, *members)
     assert older.ways == (install(OLD, "b", "c"), install(NEW, "a").only(If.TRUSTED))
     assert "the cluster was downgraded from 2.0" in older.evidence
 
 
 def test_containers_get_the_older_release_from_their_platform():
-    remedy = advised(OLDER, member("a"), member("b", "2.0", ephemeral=True)).remedy
+    remedy = advice_for(OLDER, member("a"), member("b", "2.0", ephemeral=True)).remedy
     assert remedy.startswith("let the platform finish its deploy of 1.0")
 
 
 def test_an_older_release_that_fails_is_not_spread():
-    assert advised(OLDER, member("a", health=health()), member("b", "2.0")).ways == OLDER.ways
+    assert advice_for(OLDER, member("a", health=health()), member("b", "2.0")).ways == OLDER.ways
 
 
 @pytest.mark.parametrize("blocker", [OF_DOWNGRADE, OLDER])
@@ -78,7 +79,7 @@ def test_an_older_release_that_fails_is_not_spread():
     ],
 )
 def test_otherwise_the_advice_stays(newest, held, blocker):
-    assert advised(blocker, member("a"), member("b", newest), held=held) == blocker
+    assert advice_for(blocker, member("a"), member("b", newest), held=held) == blocker
 
 
 # --- while records are converted back -------------------------------------------------------------
@@ -90,7 +91,7 @@ DOWNGRADE = rollout(downgrade=True, version=OLD)
 @pytest.mark.parametrize(
     ("known", "ways"),
     [
-        (replace(CONVERTS, rollout=DOWNGRADE, hold=Hold("ann", "", 1)), [run(Act.ABORT)]),
+        (replace(CONVERTS, rollout=DOWNGRADE, hold=Hold("ann", "", 1)), [run(advised.Abort())]),
         (replace(CONVERTS, hold=Hold("ann", "", 1)), [RELEASE]),
         (CONVERTS, []),
     ],

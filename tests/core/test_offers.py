@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import CompletedUpgrade, Downgrade
@@ -13,6 +14,7 @@ from peerupgrade.core.model.ways import (
     ROLL_OUT_FIX,
     Act,
     If,
+    change,
     exclude,
     run,
 )
@@ -24,7 +26,7 @@ from tests.core.rollouts import NOW_MS, at, brought, health, rollout, turn, view
 from tests.support.values import replace
 
 RESTART = rollout(version=V("1.0"), task="restart")
-SKIP_NOW = run(Act.SKIP, "--now", node="a")
+SKIP_NOW = run(advised.Skip(now=True), "a")
 
 
 def cluster(*members, rollout=None, **changes):
@@ -36,7 +38,7 @@ def offered(shown, *ways):
 
 
 def test_a_change_is_offered_only_if_it_would_affect_the_rollout():
-    ways = run(Act.CHANGE, "--soak", "0s"), run(Act.CHANGE, "--budget", 2)
+    ways = change(soak_ms=0), change(budget=2)
     assert offered(cluster(brought("a"), rollout=rollout()), *ways) == ways
     assert offered(cluster(brought("a"), rollout=rollout(rollback=True)), *ways) == ways[1:]
 
@@ -48,8 +50,8 @@ def test_no_rollout_is_offered_to_a_cluster_without_members():
 
 def test_every_node_of_a_large_cluster_gets_its_advice():
     members = [member(f"n{number}") for number in range(30)]
-    skips = tuple(run(Act.SKIP, node=one.id) for one in members)
-    retries = (run(Act.RETRY, node=one.id) for one in members)
+    skips = tuple(run(advised.Skip(), one.id) for one in members)
+    retries = (run(advised.Retry(), one.id) for one in members)
     assert offered(cluster(*members, rollout=rollout()), *skips, *retries) == skips
 
 
@@ -57,17 +59,17 @@ def test_every_node_of_a_large_cluster_gets_its_advice():
 def test_an_unverified_store_offers_only_an_exclusion_and_only_after_its_quarantine(until_ms, ways):
     unverified = cluster(member("a"), rollout=rollout(), identity="an earlier server")
     shown = replace(unverified, quarantine_until_ms=until_ms)
-    assert offered(shown, exclude("a"), run(Act.ABORT)) == ways
+    assert offered(shown, exclude("a"), run(advised.Abort())) == ways
 
 
 @pytest.mark.parametrize(
     ("way", "is_offered"),
     [
         (SKIP_NOW, False),
-        (run(Act.ABORT, "--now"), False),
+        (run(advised.Abort(now=True)), False),
         (SKIP_NOW.only(If.LASTS), True),
-        (run(Act.SKIP, node="a"), True),
-        (run(Act.SKIP, "--now", node="b"), True),
+        (run(advised.Skip(), "a"), True),
+        (run(advised.Skip(now=True), "b"), True),
     ],
     ids=["skip now", "abort now", "with a condition", "no interruption", "another node"],
 )
@@ -99,8 +101,8 @@ def test_the_platform_is_not_to_deploy_a_release_that_could_no_longer_join():
 
 def test_a_failing_release_is_no_concern_if_the_rollback_goes_further():
     shown = cluster(brought("a"), member("b", health=health()), rollout=rollout())
-    first = run(Act.ROLLBACK, "1.0")
-    further = first.before(run(Act.ROLLBACK, "0.9"))
+    first = run(advised.RollBack(V("1.0")))
+    further = first.before(run(advised.RollBack(V("0.9"))))
     assert offered(shown, first, further) == (first.only(If.OLDER_WORKS), further)
 
 
@@ -117,9 +119,9 @@ def test_a_failing_release_is_no_concern_if_the_rollback_goes_further():
     ids=["a node is newer", "only the acting version is newer"],
 )
 def test_a_rollback_during_a_restart_is_offered_after_an_abort(shown):
-    (way,) = offered(shown, run(Act.ROLLBACK, "1.0").only(If.REMOVED))
+    (way,) = offered(shown, run(advised.RollBack(V("1.0"))).only(If.REMOVED))
     assert (way.act, way.condition) == (Act.ABORT, If.REMOVED)
-    assert way.then[-1] == run(Act.ROLLBACK, "1.0")
+    assert way.then[-1] == run(advised.RollBack(V("1.0")))
 
 
 @pytest.mark.parametrize(
@@ -131,7 +133,7 @@ def test_a_rollback_during_a_restart_is_offered_after_an_abort(shown):
     ids=["nothing is newer", "no abort would help"],
 )
 def test_a_refused_rollback_is_dropped_if_an_abort_leads_nowhere(shown, version):
-    assert offered(shown, run(Act.ROLLBACK, version)) == ()
+    assert offered(shown, run(advised.RollBack(V(version)))) == ()
 
 
 def test_a_refusal_points_to_why_if_none_of_its_commands_is_open():
@@ -141,14 +143,16 @@ def test_a_refusal_points_to_why_if_none_of_its_commands_is_open():
     assert refused.value.ways == (ASK_WHY,)
 
 
-@pytest.mark.parametrize(("way", "now"), [(SKIP_NOW, True), (run(Act.SKIP, node="a"), False)])
+@pytest.mark.parametrize(("way", "now"), [(SKIP_NOW, True), (run(advised.Skip(), "a"), False)])
 def test_a_command_interrupts_a_step_only_if_its_advice_says_so(way, now):
-    assert command_of(way, record().scheme, "ann").now is now
+    assert command_of(way, "ann").now is now
 
 
 def test_a_rollback_that_interrupts_is_offered_with_its_version():
     shown = cluster(brought("a"), member("b"), rollout=rollout())
-    assert offered(shown, run(Act.ROLLBACK, "--now")) == (run(Act.ROLLBACK, "1.0", "--now"),)
+    assert offered(shown, run(advised.RollBack(now=True))) == (
+        run(advised.RollBack(V("1.0"), now=True)),
+    )
 
 
 def test_many_blockers_that_advise_a_rollback_all_name_its_version():
@@ -158,7 +162,7 @@ def test_many_blockers_that_advise_a_rollback_all_name_its_version():
 
 def test_a_failing_release_stays_a_concern_if_another_command_follows_the_rollback():
     shown = cluster(brought("a"), member("b", health=health()), rollout=rollout())
-    way = run(Act.ROLLBACK, "1.0").before(ROLL_OUT_FIX)
+    way = run(advised.RollBack(V("1.0"))).before(ROLL_OUT_FIX)
     assert offered(shown, way) == (way.only(If.OLDER_WORKS),)
 
 
@@ -170,16 +174,16 @@ def test_a_repair_that_has_failed_only_its_verify_step_may_be_given_up():
 
 
 def test_an_empty_store_leaves_advice_as_it_is():
-    assert offered(snapshot(None), run(Act.ABORT)) == (run(Act.ABORT),)
+    assert offered(snapshot(None), run(advised.Abort())) == (run(advised.Abort()),)
 
 
 @pytest.mark.parametrize("members", [(), (member("a"),)])
 def test_no_rollback_is_offered_before_the_cluster_has_formed(members):
-    assert offered(snapshot(record(None), *members), run(Act.ROLLBACK, "1.0")) == ()
+    assert offered(snapshot(record(None), *members), run(advised.RollBack(V("1.0")))) == ()
 
 
 def test_the_placeholder_for_a_working_release_is_never_taken_for_a_version():
-    assert command_of(ROLL_OUT_FIX, "list\nVERSION", "ann") is None
+    assert command_of(ROLL_OUT_FIX, "ann") is None
 
 
 def test_advice_is_not_completed_before_the_cluster_has_formed():
@@ -198,10 +202,10 @@ def test_such_a_repair_may_be_given_up_once_its_whole_release_has_failed(step, s
     repair = at(step, state, version=V("1.0"), before=V("2.0"), restores=True, replaces_half=True)
     turns = turn("a", abandoned=True, restores=True), turn("gone", id="3.11")
     shown = cluster(member("a", "2.0", turn_progress=repair), rollout=rollout(*turns))
-    way = run(Act.ABORT, "--now")
+    way = run(advised.Abort(now=True))
     assert offered(shown, way) == ((way,) if is_offered else ())
 
 
 def test_advice_in_words_is_not_judged_as_the_command_that_it_resembles():
-    way = replace(run(Act.RESUME), words="resume it on your platform")
+    way = replace(run(advised.Resume()), words="resume it on your platform")
     assert offered(cluster(member("a")), way) == (way,)

@@ -7,8 +7,9 @@ import pytest
 
 from peerupgrade.core.explain import caution
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.rollout import TurnState, TurnStep
-from peerupgrade.core.model.ways import Act, run
+from peerupgrade.core.model.ways import run
 from peerupgrade.core.rollout import (
     bystanders,
     ending,
@@ -66,7 +67,7 @@ def test_a_command_is_not_checked_for_each_of_many_nodes(monkeypatch):
     monkeypatch.setattr(
         offers.commands, "apply_command", lambda *given: asked.append(given) or original(*given)
     )
-    skips = tuple(run(Act.SKIP, node=name) for name in names)
+    skips = tuple(run(advised.Skip(), name) for name in names)
     assert offers.Offers(view(*map(member, names))).of(skips) == skips
     assert 0 < len(asked) < 100
 

@@ -9,7 +9,8 @@ from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, Upgrade
 from peerupgrade.core.assessment.member_states import state_of
 from peerupgrade.core.assessment.seen import Note
 from peerupgrade.core.liveness.conditions import MemberCondition
-from peerupgrade.core.model.ways import Act, fix, install, run, wait
+from peerupgrade.core.model import advised
+from peerupgrade.core.model.ways import fix, install, run, wait
 from tests.core.builders import V
 from tests.support.assessment import assessed, make_headline
 from tests.support.values import replace
@@ -17,7 +18,7 @@ from tests.support.values import replace
 NOW_MS = 100_000
 RUNS = Rollout(id="4.1", version="2.0", done=1, total=3)
 UNDER_WAY = Blocker(code="rollout", evidence="a rollout runs", urgent=False, ways=(wait(),))
-PAUSED = replace(UNDER_WAY, ways=(run(Act.RESUME), wait()))
+PAUSED = replace(UNDER_WAY, ways=(run(advised.Resume()), wait()))
 STEP = Blocker(code="step_runs", subject="a", evidence="a installs", urgent=False, ways=(wait(),))
 FAILED = Blocker(code="step_failed", subject="b", evidence="install failed on b", urgent=True)
 HOLD = Blocker(code="hold", evidence="ann holds", since_ms=500, urgent=False)
@@ -101,7 +102,7 @@ def test_nothing_is_claimed_without_the_blockers():
     [
         (install(V("2.0"), "c"), "Waiting for c"),
         (install(V("1.0"), "a"), "Waiting for an operator"),
-        (run(Act.ROLLBACK), "Waiting for an operator"),
+        (run(advised.RollBack()), "Waiting for an operator"),
     ],
 )
 def test_an_older_node_is_not_waited_for_if_the_others_should_go_back(remedy, brief):
@@ -217,7 +218,7 @@ def test_the_problems_are_the_faults_and_then_the_warnings():
 
 
 def failed_on(name, since_ms=None, *, text="install failed", **more):
-    way = run(Act.RETRY, node=name)
+    way = run(advised.Retry(), name)
     told = {"evidence": f"{text} on {name}", "plural": f"{text} on {{nodes}}", "ways": (way,)}
     return replace(FAILED, subject=name, since_ms=since_ms, **{**told, **more})
 

@@ -60,7 +60,7 @@ def test_looking_does_not_change_a_story():
 @pytest.mark.parametrize(
     ("invariant", "module", "name", "as_released", "first"),
     [
-        ("S64", offers, "_accepted", lambda _snapshot, way, _scheme: way, 16),
+        ("S64", offers, "_accepted", lambda _snapshot, way: way, 16),
         ("S65", missing_members, "_for_the_dead", lambda blocker: blocker, 189),
         ("S66", why, "with_caution", lambda blockers, *_: blockers, 0),
         ("S67", verdict, "_DEGRADED", "In progress", 0),

@@ -178,7 +178,7 @@ def test_a_conversion_that_nobody_can_do_is_no_reason_to_wait():
     (blocker,) = [one for one in why(story) if one.code in ("no_codec", "converting")]
     assert blocker.is_urgent
     assert "the formats 1.0 and 2.0 of 'notes'" in blocker.remedy
-    assert not story.order(command_of(blocker.ways[1], story.record.scheme, "ann"))
+    assert not story.order(command_of(blocker.ways[1], "ann"))
     story.world.run_for(10.0)
     old = story.join("old", 0)
     assert story.world.run_for(2.0, lambda: story.world.serves(old))

@@ -3,13 +3,15 @@
 import pytest
 
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold
-from peerupgrade.core.model.ways import Act, run, wait
+from peerupgrade.core.model import advised
+from peerupgrade.core.model.ways import run, wait
+from tests.core.builders import V
 from tests.sim.advice.operator import Operator
 from tests.sim.checks.judging import ViolationError
 from tests.simulated.test_outages import NEW, Cluster
 from tests.support.values import replace
 
-LATER_BACK = wait("wait until the rollout has ended").before(run(Act.ROLLBACK, "1.0"))
+LATER_BACK = wait("wait until the rollout has ended").before(run(advised.RollBack(V("1.0"))))
 
 
 class Irreversible(Cluster):

@@ -4,8 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import SetHold
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.ways import Act, run
+from peerupgrade.core.model.ways import run
 from peerupgrade.core.reasons import cluster_reasons
 from peerupgrade.core.rollout.commands import AbortRollout
 from peerupgrade.errors import RefusedError
@@ -48,7 +49,7 @@ def any_version(*arguments, **more):
         (operator, "change_holds", one_hold, "S90: the hold of"),
         (operator, "change_holds", refused_repetition, "S91"),
         (team, "AbortRollout", any_version, "S90: pipeline-. has rolled back"),
-        (cluster_reasons, "release_remedy", lambda *_: run(Act.RELEASE), "S92"),
+        (cluster_reasons, "release_remedy", lambda *_: run(advised.Release()), "S92"),
     ],
 )
 def test_the_story_finds_what_one_hold_and_a_blind_abort_would_do(

@@ -123,7 +123,7 @@ def test_the_first_way_on_from_a_refusal_leads_to_the_version(situation):
         carry_out(scene.snapshot, asked)
     first = refused.value.ways[0]
     for way in first, *first.then:
-        if command := command_of(way, scene.record.scheme, "ann"):
+        if command := command_of(way, "ann"):
             scene.steer(command)
         else:
             scene.run(40.0)

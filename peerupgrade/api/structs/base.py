@@ -13,6 +13,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import force_setattr
 
 from peerupgrade.core.model.versions import VERSION_CHARS_MAX
+from peerupgrade.core.model.ways import Way
 
 TEXT_MAX = 500
 _NO_CONTROL_CHARACTERS = {"pattern": "^[^\\u0000-\\u001f\\u007f-\\u009f]*$"}
@@ -168,6 +169,8 @@ def _converter(hint: Any) -> Callable[[Any], Any]:
     if kind is tuple:
         convert = _converter(arguments[0])
         return lambda values: tuple(map(convert, values))
+    if kind is Way:
+        return Way.plain
     if issubclass(kind, Response):
         return lambda value: value if isinstance(value, kind) else kind.of(value)
     return kind if kind in (str, dict) else lambda value: value

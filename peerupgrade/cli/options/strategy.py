@@ -17,20 +17,19 @@ from peerupgrade.cli.options.duration import DURATION
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import with_offset
 from peerupgrade.core.calendar.zones import zone_hint
-from peerupgrade.core.model.rollout_options import OPTIONS, parse_options, portable_options
+from peerupgrade.core.model.rollout_options import (
+    OPTIONS,
+    option_name,
+    parse_options,
+    portable_options,
+)
 from peerupgrade.errors import ConfigError
 
 NewVersion: TypeAlias = Annotated[str, Parameter(help="Version to install on every node.")]
 
 
-def option_name(declared: Declaration) -> str:
-    """Return a setting's option, such as --soak for `soak_s`, or --window for `windows`."""
-    name = declared.name.removesuffix("_s" if declared.plain is float else "")
-    return f"--{'window' if name == 'windows' else name.replace('_', '-')}"
-
-
 def _option(declared: Declaration) -> Option:
-    option = Parameter(name=option_name(declared))
+    option = Parameter(name=option_name(declared.name))
     if declared.plain is float:
         return declared, timedelta, (option, DURATION)
     return declared, declared.plain, (option,)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
-from peerupgrade.core.model import groups
+from peerupgrade.core.model import advised, groups
 from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.member import Member, MembershipState, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
@@ -41,7 +41,6 @@ from peerupgrade.core.rollout.rollback import (
     rollback_target,
 )
 
-_INSTALLS = (Act.INSTALL, Act.ROLL_OUT)
 _GOES_ON = (Act.SKIP, Act.RESUME, Act.CHANGE, Act.END_BAKE, Act.RELEASE)
 _STARTS = (TurnStep.RESTART, TurnStep.RETURN)
 
@@ -80,7 +79,9 @@ def with_caution(
     doubt_about = cache(partial(_doubt, snapshot))
 
     def doubt(way: Way) -> str:
-        if way.act in _INSTALLS:
+        if isinstance(way.command, advised.RollOut):
+            return doubt_about(way.command.version)
+        if way.act == Act.INSTALL:
             return doubt_about(format_version(snapshot.record.scheme, way.arguments[0]))
         return doubt_about(ahead) if way.act in _GOES_ON and not way.condition else ""
 
@@ -184,8 +185,8 @@ def _does_harm(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
 
 def _takes_last(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
     """True if a remedy would stop the only member that serves, while the cluster has others."""
-    if way.act == Act.CHANGE and way.arguments[0] == "--budget":
-        return int(way.arguments[1]) >= len(snapshot.members)
+    if isinstance(way.command, advised.Change):
+        return bool(dict(way.command.changes).get("budget", 0) >= max(1, len(snapshot.members)))
     is_about_one = way.act in (Act.INSTALL, Act.SKIP) and len(way.nodes) == 1
     if not (is_about_one or way.act == Act.RESUME) or len(snapshot.members) == 1:
         return False

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.messages.packets import Condition
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.snapshot import Snapshot
@@ -82,7 +83,7 @@ def _without_interruptions(
     if blocker.subject in absent:
         return blocker.without(Act.SKIP)
     if absent == in_turn and len(blocker.ways) > 1:
-        ways = tuple(way for way in blocker.ways if way != run(Act.ABORT, "--now"))
+        ways = tuple(way for way in blocker.ways if way != run(advised.Abort(now=True)))
         return replace(blocker, ways=ways)
     return blocker
 

@@ -10,12 +10,13 @@ from msgspec.structs import replace
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.membership.serving import serving_behaviour
 from peerupgrade.core.messages.replies import Failed, Refused
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.member import Health, JobRun
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import A_WORKING_RELEASE, Way, fix, install, start, wait
+from peerupgrade.core.model.ways import Way, fix, install, start, wait
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.reasons import node_reasons as reasons
 from peerupgrade.core.reasons.codes import Blocker
@@ -252,7 +253,7 @@ def _suspended_text(status: NodeStatus, store_answers: bool) -> tuple[str, Way]:
         way = fix(words)
     elif rule == Rule.FORMAT_MISSING:
         way = install(
-            A_WORKING_RELEASE, name, words="install a release with that format on {nodes}"
+            advised.A_WORKING_RELEASE, name, words="install a release with that format on {nodes}"
         )
     elif rule in VERSION_RULES:
         versions = (status.installed, status.lowest)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection
 from msgspec.structs import replace
 
 from peerupgrade.core.liveness.verdicts import Liveness
-from peerupgrade.core.model import groups
+from peerupgrade.core.model import advised, groups
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.service import is_failing
 from peerupgrade.core.model.snapshot import FormedSnapshot, is_below_acting
@@ -36,7 +36,7 @@ def rollback_remedy(
     serving = (member for member in may_work if member.membership is MembershipState.SERVING)
     if any(is_alive(member.id) for member in serving):
         return None
-    way = run(Act.ROLLBACK, release).to(f"let {release} serve")
+    way = run(advised.RollBack(release)).to(f"let {release} serve")
     # The outdated host may only be the first to return, as after a power cut.
     offered = Offers(snapshot).of([way.only(If.REMOVED) if may_work else way])
     # Offers may put an abort first, but a rollout that is open may be what repairs these nodes.
@@ -72,11 +72,11 @@ def with_rollback_before_start(
     acting = snapshot.record.acting
     oldest = min((version for version, _ in groups.by_installed(snapshot)), default=acting)
 
-    def advised(blocker: Blocker) -> Blocker:
+    def with_rollback(blocker: Blocker) -> Blocker:
         if blocker.code is not no_master.code or blocker.ways[0].act != Act.START:
             return blocker
         back = rollback_remedy(oldest, snapshot, liveness.is_alive)
         blocker = blocker.noting(f"{oldest} cannot serve, because the cluster acts at {acting}")
         return replace(blocker, ways=(back, *blocker.ways)) if back else blocker
 
-    return [advised(one) for one in own] if oldest < acting else own
+    return [with_rollback(one) for one in own] if oldest < acting else own

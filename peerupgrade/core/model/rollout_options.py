@@ -15,6 +15,7 @@ from typing import Annotated, Any, TypeAlias
 from msgspec import Meta
 
 from peerupgrade.base.reading.declarations import Declaration, about, check, declarations
+from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.core.calendar.dates import check_moment, from_toml
 from peerupgrade.core.calendar.windows import check_window
 from peerupgrade.core.model.stages import check_stages
@@ -220,6 +221,24 @@ def to_options(strategy: Strategy) -> dict[str, Any]:
         else:
             options[name] = value
     return options
+
+
+def option_name(name: str) -> str:
+    """Return an option's name on the command line, such as --soak for `soak_s` or `soak_ms`."""
+    name = name.removesuffix("_ms").removesuffix("_s")
+    return f"--{'window' if name == 'windows' else name.replace('_', '-')}"
+
+
+def option_words(name: str, value: object) -> tuple[str, ...]:
+    """Return the words for a shell that set a field of `Strategy`, such as `--soak 0s`."""
+    option = option_name(name)
+    if isinstance(value, bool):
+        return (option if value else option.replace("--", "--no-"),)
+    if isinstance(value, tuple):
+        return tuple(word for each in value for word in option_words(name, each))
+    if isinstance(value, int) and name.endswith("_ms"):
+        return option, f"{value / 1000:.10g}s"
+    return option, '""' if value == "" else shell_word(str(value))
 
 
 def _budget(text: str) -> Changes:

@@ -1,6 +1,6 @@
 """The remedies for a blocker or a refusal, as values, and their wording.
 
-Theory of operation: a remedy is a command with its arguments, or an act outside of peerupgrade,
+Theory of operation: a remedy is a command (see `advised`), or an act outside of peerupgrade,
 such as starting a node. A blocker or a refusal has a tuple of remedies, the best first. The printed
 words, their plural, the buttons of the live page and the simulator's operator all come from these
 values, so the advice that is printed is the advice that was tested. A reason lists every remedy
@@ -18,10 +18,9 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.names import NAMES_MAX, names_in_prose, sort_naturally
 from peerupgrade.errors import RefusedError
-
-A_WORKING_RELEASE = "VERSION"  # an argument that only the operator can supply
 
 
 class Act(StrEnum):
@@ -112,6 +111,17 @@ class Way(Struct, frozen=True, gc=False):
         """Return this remedy in words, so that no message can show its fields instead."""
         return _words(self)
 
+    @property
+    def command(self) -> advised.Command | None:
+        """The command to run; None for other acts, and in a remedy from an HTTP response."""
+        return None
+
+    def plain(self) -> Way:
+        """Return this remedy as HTTP responses have it, with its commands only in words."""
+        then = tuple(way.plain() for way in self.then)
+        words = self.words, self.condition, self.purpose
+        return Way(self.act, self.nodes, self.arguments, *words, then)
+
     def only(self, condition: If) -> Way:
         """Return this remedy under a condition."""
         return replace(self, condition=condition)
@@ -128,6 +138,12 @@ class Way(Struct, frozen=True, gc=False):
         """Return this remedy for other nodes, as far as it concerns the node `instead_of`."""
         own = nodes if self.nodes == (instead_of,) else self.nodes
         return replace(self, nodes=own, then=tuple(way.on(nodes, instead_of) for way in self.then))
+
+
+class _CommandWay(Way, frozen=True, gc=False):
+    """A remedy that is a command. The fields of `Way` are released, so they do not include it."""
+
+    command: advised.Command | None = None
 
 
 Ways = tuple[Way, ...]
@@ -158,22 +174,28 @@ def install(version: object, *nodes: str, words: str = "") -> Way:
     return Way(Act.INSTALL, nodes, (str(version),), words or f"install {version} on {{nodes}}")
 
 
-def run(act: Act, *arguments: object, node: str = "") -> Way:
-    """Return the advice to run a command."""
-    return Way(act, (node,) if node else (), tuple(map(str, arguments)))
+def run(command: advised.Command, *nodes: str) -> Way:
+    """Return the advice to run a command, for these nodes if it takes any."""
+    act = Act(str(command.__struct_config__.tag))
+    return _CommandWay(act, nodes, command.arguments(), command=command)
+
+
+def change(**changes: object) -> Way:
+    """Return the advice to change options of the rollout, as in `change(soak_ms=0)`."""
+    return run(advised.Change(tuple(changes.items())))
 
 
 def exclude(*nodes: str) -> Way:
     """Return the advice to exclude nodes that may be gone for good."""
-    return Way(Act.EXCLUDE, nodes, ("--confirm-stopped", "--reason", "gone"), condition=If.GONE)
+    return run(advised.Exclude(confirm_stopped=True, reason="gone"), *nodes).only(If.GONE)
 
 
 NO_ACTION = wait("no action needed")
 ASK_WHY = look("peerupgrade why shows what the cluster waits for")
 SEE_OTHERS = look("see the other reasons")
-ROLL_BACK = run(Act.ROLLBACK).to("go back")  # its version is added when it is offered
-ROLL_OUT_FIX = run(Act.ROLL_OUT, A_WORKING_RELEASE).to("roll out a release that works")
-DEPLOY_FIX = install(A_WORKING_RELEASE, words="deploy a working release everywhere")
+ROLL_BACK = run(advised.RollBack()).to("go back")  # its version is added when it is offered
+ROLL_OUT_FIX = run(advised.RollOut()).to("roll out a release that works")
+DEPLOY_FIX = install(advised.A_WORKING_RELEASE, words="deploy a working release everywhere")
 _PRONOUNS = {"them": "it", "they are": "it is", "their": "its"}
 _TAKE_SEVERAL = (Act.RETRY, Act.SKIP, Act.EXCLUDE)
 # Without --wait, these commands would succeed while newer jobs are still queued.

@@ -33,13 +33,14 @@ from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.data.readers import declared_formats, serving_readers, stored_documents
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.record import BackConversion, ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.stored import Stored
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import A_WORKING_RELEASE, install, start
+from peerupgrade.core.model.ways import install, start
 from peerupgrade.core.raising.obstacles import Obstacle, fix_instead
 from peerupgrade.core.raising.outdated_peers import outdated_peers
 from peerupgrade.core.reasons.member_reasons import upgrade_peerupgrade
@@ -119,7 +120,9 @@ def _obstacle_for(snapshot: FormedSnapshot, stored: Stored, target: Version) -> 
     lacking = f"the format of {target}"
     if irreversible:
         lacking = f"a downgrade for format {max(irreversible)}"
-    add = install(A_WORKING_RELEASE, words=f"deploy one that has {lacking}, and go back from there")
+    add = install(
+        advised.A_WORKING_RELEASE, words=f"deploy one that has {lacking}, and go back from there"
+    )
     evidence = f"{stored} cannot be converted back, because the program lacks {lacking}"
     return Obstacle(Rule.NEWER_DOCUMENTS, evidence, (fix_instead(acting), add))
 

@@ -48,6 +48,7 @@ from peerupgrade.core.data.migrations import owed_notes
 from peerupgrade.core.data.progress import due_hooks, format_version, has_command
 from peerupgrade.core.data.readers import stored_documents
 from peerupgrade.core.messages.requests import SetDowngrade
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holders import with_own_hold
 from peerupgrade.core.model.holds import Hold, HoldCause
@@ -63,7 +64,6 @@ from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
     ASK_WHY,
-    Act,
     Refusal,
     exclude,
     fix,
@@ -194,7 +194,7 @@ def _activity_obstacles(
         ]
         others = f", and another version is installed on {names_in_prose(above)}" if above else ""
         undo = (
-            run(Act.ROLLBACK, record.acting).to("undo it").before(AGAIN_AFTERWARDS),
+            run(advised.RollBack(record.acting)).to("undo it").before(AGAIN_AFTERWARDS),
             install(record.acting, *above),
         )
         yield Obstacle(

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import A_WORKING_RELEASE, Way, Ways, in_words, install
+from peerupgrade.core.model.ways import Way, Ways, in_words, install
 
 
 class Obstacle(Struct, frozen=True):
@@ -24,4 +25,6 @@ class Obstacle(Struct, frozen=True):
 
 def fix_instead(version: Version) -> Way:
     """Return the advice to leave a bad release behind by going forward."""
-    return install(A_WORKING_RELEASE, words=f"upgrade to a version that fixes {version} instead")
+    return install(
+        advised.A_WORKING_RELEASE, words=f"upgrade to a version that fixes {version} instead"
+    )

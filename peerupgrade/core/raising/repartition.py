@@ -24,15 +24,15 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from peerupgrade.base.wording.quoting import shell_arguments
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.messages.requests import SetRepartition
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.ways import ASK_WHY, Act, Refusal, fix, run, wait
+from peerupgrade.core.model.ways import ASK_WHY, Refusal, fix, run, wait
 from peerupgrade.errors import ConfigError
 
 
@@ -80,12 +80,11 @@ def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepar
     # Only documents in use are moved, and nobody would find the skipped ones afterwards.
     for name, view in sorted(snapshot.whole_collections.items()):
         if view.skipped:
-            skipped = f"--skipped {shell_arguments(name)}"
             raise Refusal(
                 f"{name} has {counted(view.skipped, 'skipped record')}, which cannot be moved",
                 Rule.SKIPPED_RECORDS,
-                run(Act.RETRY_DATA, skipped).to("bring them back"),
-                run(Act.DELETE_DATA, skipped).to("delete them"),
+                run(advised.RetryData(name, skipped=True)).to("bring them back"),
+                run(advised.DeleteData(name, skipped=True)).to("delete them"),
             )
     change = Repartition(
         before=record.partitions,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.base.wording.sentences import counted
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.holders import is_of_abort
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import Crash, Member
@@ -20,7 +20,6 @@ from peerupgrade.core.model.ways import (
     ROLL_BACK,
     ROLL_OUT_FIX,
     SEE_OTHERS,
-    Act,
     If,
     Way,
     Ways,
@@ -55,7 +54,7 @@ def _hold_evidence(held: Hold) -> str:
 def release_remedy(holds: Iterable[Hold]) -> Way:
     """Return the commands that end these holds, whoever runs them."""
     owners = dict.fromkeys(held.by for held in holds)
-    first, *others = (run(Act.RELEASE, "--owner", shell_word(owner)) for owner in owners)
+    first, *others = (run(advised.Release(owner)) for owner in owners)
     return first.before(*others)
 
 
@@ -63,7 +62,7 @@ def release_remedy(holds: Iterable[Hold]) -> Way:
 def frozen(freeze: Freeze) -> Blocker:
     """Upgrades are frozen."""
     evidence = f"{freeze.by} has frozen all upgrades in {freeze.period}: {freeze.reason}"
-    ways = (wait("wait until it ends"), run(Act.UNFREEZE, f"'{freeze.period}'"))
+    ways = (wait("wait until it ends"), run(advised.Unfreeze(freeze.period)))
     return Blocker(frozen.code, "", freeze.begins_at_ms, evidence, ways)
 
 
@@ -80,7 +79,7 @@ def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms
         ways: Ways = (wait("wait for them"),)
         evidence = f"the bake time of {version} begins when all members serve and are healthy"
     else:
-        since_ms, ways = bake.began_at_ms, (wait(), run(Act.END_BAKE).to("activate it now"))
+        since_ms, ways = bake.began_at_ms, (wait(), run(advised.EndBake()).to("activate it now"))
         left_s = max(0, -(-(bake.ends_at_ms - now_ms) // 1000))
         evidence = (
             f"{version} becomes active in {left_s} s; until then, you can deploy the old release"
@@ -125,7 +124,7 @@ def no_worker(record: ClusterRecord, version: Version, jobs: str) -> Blocker:
         (
             fix(f"start a worker with {version}, and read its log if it does not join"),
             ROLL_BACK,
-            run(Act.END_BAKE).only(If.TRUSTED),
+            run(advised.EndBake()).only(If.TRUSTED),
         ),
     )
 
@@ -141,7 +140,7 @@ def work_awaited(bake: Bake, missing: str, now_ms: int, *, is_unready: bool) -> 
     cure = f"let {bake.version} serve a request or run a job"
     if is_unready:
         cure = f"read in the log of {bake.version} why that route answers with the status 503"
-    ways: Ways = (fix(cure), run(Act.END_BAKE).only(If.TRUSTED))
+    ways: Ways = (fix(cure), run(advised.EndBake()).only(If.TRUSTED))
     # A quiet service may well need longer, but after a second bake time somebody should look.
     is_overdue = now_ms >= 2 * bake.ends_at_ms - bake.began_at_ms
     ways = ways if is_overdue else (wait(), *ways)
@@ -159,7 +158,7 @@ def requests_fail(record: ClusterRecord, version: Version, counts: str) -> Block
         (
             ROLL_BACK,
             fix("fix what the application's log shows"),
-            run(Act.END_BAKE).only(If.TRUSTED),
+            run(advised.EndBake()).only(If.TRUSTED),
         ),
     )
 
@@ -249,6 +248,6 @@ def commit_refused(refused: RefusedCommit) -> Blocker:
     evidence = refusal_text(refused.kind, refused.rule)
     ways = (
         fix("remove what the rule names, and report this bug"),
-        run(Act.RESIGN).to("let another node decide"),
+        run(advised.Resign()).to("let another node decide"),
     )
     return Blocker(commit_refused.code, "", refused.since_ms, evidence, ways)

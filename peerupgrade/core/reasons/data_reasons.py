@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from peerupgrade.base.wording.quoting import shell_arguments, shell_word
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.data.field_names import as_lossy, shortened
 from peerupgrade.core.data.progress import CollectionProgress, HookProgress
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.names import names_in_prose
@@ -21,7 +21,6 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
     DEPLOY_FIX,
     ROLL_BACK,
-    Act,
     If,
     Way,
     Ways,
@@ -70,7 +69,7 @@ def converting_back(blocker: Blocker, record: ClusterRecord) -> Blocker:
             "newer records have returned since the conversion back, through data retry --skipped"
             " or because a server has lost writes"
         )
-    abort, holds = run(Act.ABORT) if record.rollout else None, holds_of(record)
+    abort, holds = run(advised.Abort()) if record.rollout else None, holds_of(record)
     abort = abort or (release_remedy(holds) if holds else None)
     ways = (abort.to(f"return to {record.downgraded_from}"),) if abort else ()
     noted = blocker.noting(f"{record.acting} may serve once all records are converted back")
@@ -141,7 +140,7 @@ def records_left(collection: CollectionProgress, record: ClusterRecord) -> Block
     way = wait("wait: the nodes that have this collection convert it")
     if record.pause is not None:
         evidence += f"; paused by {record.pause.by}: {record.pause.reason}"
-        way = run(Act.RESUME_DATA)
+        way = run(advised.ResumeData())
     return converting(record, collection.collection, evidence, way)
 
 
@@ -189,7 +188,7 @@ def no_codec(
 
 
 def _delete(collection: str) -> Way:
-    return run(Act.DELETE_DATA, shell_arguments(collection)).only(If.OBSOLETE)
+    return run(advised.DeleteData(collection)).only(If.OBSOLETE)
 
 
 def no_converter(stored: Stored, target: str, record: ClusterRecord) -> Blocker:
@@ -198,9 +197,11 @@ def no_converter(stored: Stored, target: str, record: ClusterRecord) -> Blocker:
     words = f"start a program that registers {wanted} of {stored.collection!r}"
     evidence = f"no serving member can convert {stored}"
     oldest = record.converting_back_from or record.acting
-    back = run(Act.DOWNGRADE, record.data, "--convert-back").to("admit the older releases again")
-    ways = (start(words=f"{words}, in version {oldest} or newer"), back)
-    return Blocker(no_codec.code, stored.collection, record.raised_at_ms, evidence, ways)
+    ways = [start(words=f"{words}, in version {oldest} or newer")]
+    if record.data is not None:
+        back = run(advised.Downgrade(record.data, convert_back=True))
+        ways.append(back.to("admit the older releases again"))
+    return Blocker(no_codec.code, stored.collection, record.raised_at_ms, evidence, tuple(ways))
 
 
 @reason("Deploy a release that still has the format, or roll back.")
@@ -230,7 +231,7 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
     ]
     if rest := records[_PARKED_SHOWN_MAX:]:
         evidence = f"{len(rest)} more records of {name} cannot be converted"
-        way = fix("fix the codec").before(run(Act.RETRY_DATA, shell_arguments(name)))
+        way = fix("fix the codec").before(run(advised.RetryData(name)))
         lost = {field for _, record in rest for field in record.lost}
         ways = (way, *_accept_loss(name, shortened(lost)))
         blockers.append(Blocker(parked.code, name, records[0][1].at_ms, evidence, ways))
@@ -238,21 +239,20 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
 
 
 def _accept_loss(collection: str, lost: Sequence[str]) -> Ways:
-    options = " ".join(shell_word(f"--lossy={name}") for name in as_lossy(lost))
-    retry = run(Act.RETRY_DATA, f"{options} {shell_arguments(collection)}")
+    retry = run(advised.RetryData(collection, lossy=tuple(as_lossy(lost))))
     return (retry.to("accept that loss in all records"),) if lost else ()
 
 
 def _parked_remedies(collection: str, key: str, lost: Sequence[str]) -> Ways:
     if not key or "\0" in key:  # no argument can name such a record
-        retry = run(Act.RETRY_DATA, shell_arguments(collection))
+        retry = run(advised.RetryData(collection))
         rewrite = fix("write or delete the record in your program")
         return rewrite, retry.to("convert all again"), *_accept_loss(collection, lost)
     return (
-        fix("fix the cause").before(run(Act.RETRY_DATA, shell_arguments(collection, key))),
+        fix("fix the cause").before(run(advised.RetryData(collection, key))),
         *_accept_loss(collection, lost),
         fix("write the record again, or give it up with skip or delete in place of retry"),
-        run(Act.INSPECT_DATA, shell_arguments(collection, key)).to("see its value"),
+        run(advised.InspectData(collection, key)).to("see its value"),
     )
 
 
@@ -287,7 +287,7 @@ def _hook_remedies(hook: HookState) -> Ways:
     """Say how to get past a hook that cannot succeed in the release that has brought it."""
     if hook.phase == HookPhase.BEFORE:
         return ROLL_BACK, DEPLOY_FIX
-    skip = run(Act.SKIP_MIGRATION, shell_arguments(str(hook.version), hook.name))
+    skip = run(advised.SkipMigration(hook.version, hook.name))
     if hook.is_command:  # the command of a newer release runs only after this one
         return (skip.only(If.DISPENSABLE),)
     words = f"deploy a newer release that registers a corrected {hook.name!r} for {hook.version}"
@@ -335,7 +335,7 @@ def hooks_paused(hooks: Iterable[Blocker], record: ClusterRecord) -> list[Blocke
     """Return the blockers of migrations, reworded to say that an operator has paused them."""
     assert record.pause is not None
     paused = f"paused by {record.pause.by}: {record.pause.reason}"
-    return _stopped(hooks, paused, run(Act.RESUME_DATA))
+    return _stopped(hooks, paused, run(advised.ResumeData()))
 
 
 def _stopped(hooks: Iterable[Blocker], why: str, way: Way) -> list[Blocker]:

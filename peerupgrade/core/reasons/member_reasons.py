@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.levels import OLDEST_PEER
 from peerupgrade.core.model.member import HealthState, Member, StoppedNode, health_text
 from peerupgrade.core.model.names import names_in_prose
@@ -15,7 +16,6 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
     ROLL_BACK,
     ROLL_OUT_FIX,
-    Act,
     If,
     Way,
     Ways,
@@ -58,7 +58,7 @@ def older_version(
         deploy = "let the platform finish its deploy, which must include workers and cron jobs"
         ways = (install(highest, name, words=deploy),)
     elif went_back:
-        ways = (run(Act.ROLLBACK, member.installed), run(Act.ROLL_OUT, highest))
+        ways = (run(advised.RollBack(member.installed)), run(advised.RollOut(highest)))
     evidence, plural = f"{name} has {state}", f"{{nodes}} have {state}"
     return Blocker(older_version.code, name, since_ms, evidence, ways, plural=plural)
 
@@ -167,7 +167,7 @@ def expected_back(node: StoppedNode, now_ms: int) -> Blocker:
         (
             wait(),
             start(node.id),
-            run(Act.EXCLUDE, "--reason", "retired", node=node.id).only(If.STOPPED),
+            run(advised.Exclude(reason="retired"), node.id).only(If.STOPPED),
         ),
         plural=f"{{nodes}} were stopped with {node.installed} installed, and are expected back; the"
         f" cluster waits for them for another {left_s} s",
@@ -264,7 +264,7 @@ def contracted_early(record: ClusterRecord, member: Member) -> Blocker:
 @reason("Wait; it holds no upgrade back.", Trait.IN_PROGRESS)
 def contraction_due(member: Member) -> Blocker:
     """A database keeps old columns or tables for a while."""
-    ways = (wait(), run(Act.HOLD, "--reason", "checking").to("keep the old data longer"))
+    ways = (wait(), run(advised.Hold("checking")).to("keep the old data longer"))
     return Blocker(contraction_due.code, "", 0, member.obstacle_detail, ways)
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peerupgrade.base.wording.quoting import shell_arguments
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.member import Member, VanishedMember
 from peerupgrade.core.model.migration_notes import BeforeHook, BeforeNote, Migration, MigrationNote
 from peerupgrade.core.model.names import names_in_prose
-from peerupgrade.core.model.ways import Act, If, Way, Ways, fix, in_words, run, start, wait
+from peerupgrade.core.model.ways import If, Ways, exclude, fix, in_words, run, start, wait
 from peerupgrade.core.reasons import data_reasons
 from peerupgrade.core.reasons.codes import Blocker, reason
 
@@ -37,7 +37,7 @@ def not_begun(note: MigrationNote, able: Collection[str]) -> Blocker:
         evidence += f"; {note.member} had registered it" if note.member else ""
         ways = (
             start(words=f"start a program that registers the hooks of {migration.version}"),
-            _command(Act.SKIP_MIGRATION, migration).only(If.DISPENSABLE),
+            run(advised.SkipMigration(migration.version, migration.name)).only(If.DISPENSABLE),
         )
     return Blocker(code, _subject(migration), note.at_ms, evidence, ways, bool(able))
 
@@ -48,7 +48,7 @@ def absent_hook(note: BeforeNote) -> Blocker:
         f"the hook {note.name!r} must run before {note.version}, but no running member has it;"
         f" {note.member}{f' ({note.program})' if note.program else ''} had registered it"
     )
-    skip = run(Act.SKIP_MIGRATION, shell_arguments(str(note.version), note.name))
+    skip = run(advised.SkipMigration(note.version, note.name))
     ways = (
         start(words=f"start a program that registers the hooks of {note.version}"),
         skip.only(If.DISPENSABLE),
@@ -79,8 +79,7 @@ def awaits_vanished(note: VanishedMember, now_ms: int) -> Blocker:
         f"{note.id} has vanished before the gate of {gates} opened there, and may still write the"
         f" old form; the migration waits for it for another {left_s} s"
     )
-    exclude = run(Act.EXCLUDE, "--confirm-stopped", "--reason", "gone", node=note.id)
-    ways = (wait(), exclude.only(If.STOPPED))
+    ways = (wait(), exclude(note.id).only(If.STOPPED))
     return Blocker(data_reasons.migration.code, note.id, note.at_ms, evidence, ways, True)
 
 
@@ -89,7 +88,8 @@ def missed_warning(migration: Migration) -> tuple[str, str, str]:
     evidence = f"the {migration} has not run, because its upgrade was completed without it"
     ways = _choices(migration)
     if isinstance(migration, BeforeHook):  # it cannot run after its raise
-        ways = (fix("do its work by hand").before(_command(Act.SKIP_MIGRATION, migration)),)
+        skip = run(advised.SkipMigration(migration.version, migration.name))
+        ways = (fix("do its work by hand").before(skip),)
     return _subject(migration), evidence, in_words(ways)
 
 
@@ -99,10 +99,6 @@ def _subject(migration: Migration) -> str:
 
 def _choices(migration: Migration) -> Ways:
     return (
-        _command(Act.SKIP_MIGRATION, migration).only(If.MIGRATED),
-        _command(Act.RUN_MIGRATION, migration).only(If.NOT_MIGRATED),
+        run(advised.SkipMigration(migration.version, migration.name)).only(If.MIGRATED),
+        run(advised.RunMigration(migration.version, migration.name)).only(If.NOT_MIGRATED),
     )
-
-
-def _command(act: Act, migration: Migration) -> Way:
-    return run(act, shell_arguments(str(migration.version), migration.name))

@@ -15,6 +15,7 @@ from peerupgrade.core.calendar.windows import (
     with_zones,
 )
 from peerupgrade.core.calendar.zones import local_time
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import Health, HealthState, Member, Slot, health_text
 from peerupgrade.core.model.names import join_names, names_in_prose
@@ -34,6 +35,7 @@ from peerupgrade.core.model.ways import (
     If,
     Way,
     Ways,
+    change,
     exclude,
     fix,
     install,
@@ -44,15 +46,11 @@ from peerupgrade.core.model.ways import (
 )
 from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
 
-_RESUME, _ABORT = run(Act.RESUME), run(Act.ABORT)
+_RESUME, _ABORT = run(advised.Resume()), run(advised.Abort())
 
 
-def _skip(name: str, *options: str) -> Way:
-    return run(Act.SKIP, *options, node=name)
-
-
-def _change(*options: object) -> Way:
-    return run(Act.CHANGE, *options)
+def _skip(name: str, *, now: bool = False) -> Way:
+    return run(advised.Skip(now), name)
 
 
 def abort_or_roll_back(rollout: Rollout) -> Way:
@@ -94,7 +92,7 @@ def in_progress(rollout: Rollout) -> str:
 def remedies_to_end(rollout: Rollout) -> Ways:
     """Return the remedies that end a rollout, which may be to wait for its end."""
     if rollout.phase is RolloutPhase.ABORTED:
-        return wait("wait until those nodes serve again"), run(Act.ABORT, "--now"), ROLL_BACK
+        return wait("wait until those nodes serve again"), run(advised.Abort(now=True)), ROLL_BACK
     if rollout.pause is not None:
         ends = (
             () if rollout.phase is RolloutPhase.ROLLING_BACK else (_ABORT.to("end it"), ROLL_BACK)
@@ -140,16 +138,16 @@ def raise_held(record: ClusterRecord) -> Blocker:
         return paused(rollout.pause)
     if strategy.canary:
         code = paused.code
-        ways = (wait("wait until it pauses"), _change("--canary", 0))
+        ways = (wait("wait until it pauses"), change(canary=0))
         evidence = (
             f"the rollout pauses once {counted(strategy.canary, 'node')}, or all, have"
             f" {version}; the acting version is held until it is resumed"
         )
     elif strategy.bake_ms:
-        code, ways = baking.code, (wait(), _change("--bake", "0s"))
+        code, ways = baking.code, (wait(), change(bake_ms=0))
         evidence = _bake_text(rollout)
     else:
-        code, ways = on_probation.code, (wait(), _change("--probation", "0s"))
+        code, ways = on_probation.code, (wait(), change(probation_ms=0))
         evidence = (
             f"once all nodes have {version}, its provisional behaviour is on for"
             f" {strategy.probation_ms / 1000:g} s before the acting version rises"
@@ -307,7 +305,7 @@ def turn_step(
 
 def or_unprepared(failed: Blocker) -> Blocker:
     """Add the remedy for a node that has had the older release, and has failed to prepare it."""
-    way = run(Act.RETRY, "--unprepared", node=failed.subject).only(If.ON_DISK)
+    way = run(advised.Retry(unprepared=True), failed.subject).only(If.ON_DISK)
     way = way.to("install what is on the disk, as not checked")
     return replace(failed, ways=(failed.ways[0], way, *failed.ways[1:]))
 
@@ -345,13 +343,13 @@ def _note(progress: TurnProgress) -> str:
 
 def _decide(name: str, progress: TurnProgress, first: Way) -> Ways:
     """Return the choices after a step has stopped. `first` must precede a retry."""
-    retry = first.before(run(Act.RETRY, node=name))
+    retry = first.before(run(advised.Retry(), name))
     if progress.replaces_half and progress.step is TurnStep.INSTALL:
-        return retry, install(progress.version, name).before(_skip(name, "--now"))
+        return retry, install(progress.version, name).before(_skip(name, now=True))
     if progress.is_undoing and progress.has_installed:
-        return retry, _skip(name, "--now").to(f"let it return with {progress.version}")
+        return retry, _skip(name, now=True).to(f"let it return with {progress.version}")
     if progress.is_undoing:
-        return retry, _skip(name, "--now").only(If.TRUSTED).to(f"let it start {progress.before}")
+        return retry, _skip(name, now=True).only(If.TRUSTED).to(f"let it start {progress.before}")
     if progress.step is TurnStep.PREPARE:
         return retry, _RESUME.to("try again on every node"), _skip(name), *_or_end(progress)
     return retry, _skip(name), *_or_end(progress)
@@ -368,7 +366,7 @@ def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Bloc
     if progress.kind.keeps_version:
         what = f"task {progress.task!r}"
     evidence = f"{name}, {what}: {shown_step(progress.step)} {progress.state}{_note(progress)}"
-    skip = _skip(name, "--now").to("end the step and leave {nodes} out")
+    skip = _skip(name, now=True).to("end the step and leave {nodes} out")
     ways = (NO_ACTION, skip) if responds else (wait(), start(name), exclude(name), skip)
     return Blocker(step_runs.code, name, member.changed_at_ms, evidence, ways)
 
@@ -484,7 +482,7 @@ def verify_failed(member: Member, *, in_rollout: bool) -> Blocker:
     """A node has returned to service although its verify step has failed."""
     progress, name = member.turn_progress, member.id
     assert progress is not None
-    again = fix("fix the cause on {nodes}", name).before(run(Act.RESTART).to("verify again"))
+    again = fix("fix the cause on {nodes}", name).before(run(advised.Restart()).to("verify again"))
     again = wait("wait until the rollout has ended") if in_rollout else again
     return Blocker(
         verify_failed.code,
@@ -543,8 +541,8 @@ def member_down(member: Member, state: str, *, goes_back: bool = False) -> Block
 
     `state` is "is down" or "is unreachable".
     """
-    change = "rolled back" if goes_back else "upgraded"
-    evidence = f"{member.id} has {member.installed} and {state}: it is {change} once it is up"
+    result = "rolled back" if goes_back else "upgraded"
+    evidence = f"{member.id} has {member.installed} and {state}: it is {result} once it is up"
     return _down(member, evidence)
 
 
@@ -628,7 +626,7 @@ def unhealthy_in_turn(unhealthy: Blocker, rollout: Rollout) -> Blocker:
     """Return a member's blocker about its health, if the rollout cannot judge it during a turn."""
     nodes = names_in_prose([turn.node for turn in rollout.turns])
     why = f"the rollout waits for {nodes}, as some programs are unhealthy whenever a peer is down"
-    ways = (wait().only(If.TRUSTED), run(Act.ROLLBACK, "--now").to("end the outage"))
+    ways = (wait().only(If.TRUSTED), run(advised.RollBack(now=True)).to("end the outage"))
     return replace(unhealthy.noting(why), ways=ways, is_outage=True)
 
 
@@ -678,7 +676,7 @@ def soaking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
         until_ms - soak_ms,
         f"nodes that {rollout.mark} must run for {soak_ms / 1000:g} s before the next one is"
         " drained",
-        (_wait_until(until_ms, now_ms), _change("--soak", "0s")),
+        (_wait_until(until_ms, now_ms), change(soak_ms=0)),
     )
 
 
@@ -698,7 +696,7 @@ def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blo
 def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
     """All nodes must run the new release for a while before the acting version rises."""
     evidence = f"{_bake_text(rollout)}; until then they can be rolled back"
-    ways = (_wait_until(until_ms, now_ms), run(Act.END_BAKE))
+    ways = (_wait_until(until_ms, now_ms), run(advised.EndBake()))
     return Blocker(baking.code, "", until_ms - rollout.strategy.bake_ms, evidence, ways)
 
 
@@ -715,7 +713,7 @@ def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
         probation.began_at_ms,
         f"the provisional behaviour of {probation.version} is on; until the acting version rises,"
         " it can be taken back",
-        (_wait_until(until_ms, now_ms), run(Act.PAUSE, "--reason", "errors").to("take it back")),
+        (_wait_until(until_ms, now_ms), run(advised.Pause("errors")).to("take it back")),
     )
 
 
@@ -723,23 +721,23 @@ def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
 def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
     """The rollout waits for its start time or for a maintenance window."""
     windows, not_before = rollout.strategy.windows, rollout.strategy.not_before
-    when, change, since_ms = [], [], rollout.started_at_ms
+    when, changes, since_ms = [], dict[str, object](), rollout.started_at_ms
     if not_before:
         when.append(f"from {not_before} on")
-        change += ["--not-before", '""']
+        changes["not_before"] = ""
     if windows:
         when.append(f"within {with_zones(windows)}")
-        change += ["--window", ALWAYS]
+        changes["windows"] = (ALWAYS,)
     if opens_at_ms(windows, now_ms) > now_ms:
         since_ms = max(since_ms, closed_at_ms(windows, now_ms))
     zone = first_zone(windows) if windows else not_before.rpartition(" ")[2]
     until = f"wait until {local_time(begins_ms, zone)}, in {(begins_ms - now_ms) / 3_600_000:.1f} h"
     evidence = f"nodes are upgraded only {', '.join(when)}"
-    return Blocker(window_closed.code, "", since_ms, evidence, (wait(until), _change(*change)))
+    return Blocker(window_closed.code, "", since_ms, evidence, (wait(until), change(**changes)))
 
 
-def _return_slot(name: str, option: str = "--unused") -> Way:
-    return run(Act.RETURN_SLOT, option, node=name).only(If.FINISHED)
+def _return_slot(name: str, *, is_member: bool = True) -> Way:
+    return run(advised.ReturnSlot("unused" if is_member else "gone"), name).only(If.FINISHED)
 
 
 def in_maintenance(slot: Slot) -> Blocker:
@@ -755,13 +753,13 @@ def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
     The node is up again or, if `is_member` is false, has left the cluster, so the script has
     probably forgotten to return the slot.
     """
-    state, option = ("is up", "--unused") if is_member else ("has left the cluster", "--gone")
+    state = "is up" if is_member else "has left the cluster"
     return Blocker(
         budget_spent.code,
         slot.id,
         slot.at_ms,
         f"{slot.id} has a slot of {slot.by} that holds the rollout, although the node {state}",
-        (_return_slot(slot.id, option),),
+        (_return_slot(slot.id, is_member=is_member),),
         is_overdue=True,
     )
 
@@ -795,7 +793,7 @@ def budget_spent(
         member.id,
         since_ms,
         f"{member.id} is next, and at most {budget} may be down at once: {states}",
-        (*ways, _change("--budget", len(down) + 1)),
+        (*ways, change(budget=len(down) + 1)),
     )
 
 

@@ -13,7 +13,7 @@ from peerupgrade.core.model.record import Bake, LevelBake, SchemaBake
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
-from peerupgrade.core.model.ways import Act, Refusal, look, run
+from peerupgrade.core.model.ways import Refusal, change, look
 from peerupgrade.core.raising.bake import baked_level, baked_version
 from peerupgrade.core.raising.schema_bake import awaited_schemas, rivals, valid_bakes
 from peerupgrade.core.raising.undisturbed import (
@@ -73,5 +73,5 @@ def _no_bake(rollout: Rollout | None) -> Refusal:
     begins = "it begins once all members have a newer release and are healthy"
     ways = [look(f"{begins}; peerupgrade why shows what is missing")]
     if rollout is not None and rollout.strategy.bake_ms:
-        ways.append(run(Act.CHANGE, "--bake", "0s").to("drop it from the rollout in advance"))
+        ways.append(change(bake_ms=0).to("drop it from the rollout in advance"))
     return Refusal("no bake time is running", Rule.NO_BAKE, *ways)

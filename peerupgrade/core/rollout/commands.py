@@ -21,6 +21,7 @@ from peerupgrade.core.messages.requests import (
     SetRepartition,
     SetRollout,
 )
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.good_release import good_release, is_too_late
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holders import holds_of
@@ -41,11 +42,9 @@ from peerupgrade.core.model.snapshot import (
 )
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
-    A_WORKING_RELEASE,
     ASK_WHY,
     ROLL_BACK,
     ROLL_OUT_FIX,
-    Act,
     If,
     Refusal,
     Ways,
@@ -308,7 +307,7 @@ def _roll_back_ended(
     command: _RolloutCommand,
 ) -> Rollout:
     """Return the rollback of a rollout that has ended; any other command raises `RefusedError`."""
-    last, start = record.rollout_end, run(Act.ROLL_OUT, A_WORKING_RELEASE).to("begin one")
+    last, start = record.rollout_end, run(advised.RollOut()).to("begin one")
     if last is None or not isinstance(command, AbortRollout) or not command.rollback:
         ways = (*_rollback_remedies(snapshot), start)
         if record.converting_back_from is not None and (holds := holds_of(record)):
@@ -343,7 +342,7 @@ def _rollback_remedies(snapshot: FormedSnapshot) -> Ways:
     good = rollback_target(snapshot)
     if good is None or good < snapshot.record.acting:
         return ()
-    return (run(Act.ROLLBACK, good).to("return to the last good release"),)
+    return (run(advised.RollBack(good)).to("return to the last good release"),)
 
 
 def _check_idle(snapshot: Snapshot) -> None:
@@ -378,7 +377,7 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
             f"the cluster acts at {record.floor}, which is newer than {version}",
             Rule.INSTALLED_BELOW_ACTING,
             fix(f"use {record.floor} or newer{_candidate_hint(record.floor, version)}"),
-            run(Act.ROLLBACK, version).to(f"return to {version}"),
+            run(advised.RollBack(version)).to(f"return to {version}"),
         )
     rollout = new_rollout(snapshot, record, command)
     lacking = [member for member in snapshot.members.values() if lacks_release(member, version)]
@@ -522,7 +521,7 @@ def _change(
 def _already_aborted(rollout: Rollout) -> Refusal:
     down = join_names([turn.node for turn in rollout.turns])
     ends = f"it ends when {down} is back" if down else "it ends in a moment"
-    message, now = f"{rollout.title} is aborted already: {ends}", run(Act.ABORT, "--now")
+    message, now = f"{rollout.title} is aborted already: {ends}", run(advised.Abort(now=True))
     back = (ROLL_BACK,) if rollout.kind.can_be_rolled_back else ()
     return Refusal(message, Rule.ABORTED, wait(), now.to("interrupt running steps"), *back)
 
@@ -550,7 +549,7 @@ def _skip(snapshot: Snapshot, rollout: Rollout, command: SkipNode) -> Rollout:
         raise _already_aborted(rollout)
     left = skip_member(snapshot, include_again(rollout, node), node, now=command.now)
     if left == rollout:
-        now = run(Act.SKIP, "--now", node=node).to("interrupt the running step")
+        now = run(advised.Skip(now=True), node).to("interrupt the running step")
         raise Refusal(f"{node} is skipped already", Rule.SKIPPED, now if turn else _SEE_NODES)
     return left
 
@@ -559,7 +558,7 @@ def _abort(
     snapshot: FormedSnapshot, rollout: Rollout, command: AbortRollout
 ) -> tuple[Rollout, str]:
     if command.rollback and not rollout.kind.can_be_rolled_back:
-        end = run(Act.ABORT).to("end it")
+        end = run(advised.Abort()).to("end it")
         raise Refusal(f"{rollout.title} cannot be rolled back", Rule.NOTHING_TO_ROLL_BACK, end)
     if command.rollback:
         back = roll_back_all(snapshot, rollout, now=command.now)
@@ -585,7 +584,7 @@ def _abort(
 def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> Refusal:
     left = nodes_left(snapshot) or "none"
     message = f"the rollout to {rollout.version} is being rolled back already; nodes left: {left}"
-    stop = run(Act.PAUSE, "--reason", "stop").to("stop it")
+    stop = run(advised.Pause("stop")).to("stop it")
     return Refusal(message, Rule.ROLLING_BACK, *remedies_to_end(rollout), stop)
 
 
@@ -602,7 +601,7 @@ def _check_not_too_late(snapshot: FormedSnapshot, rollback: Rollout) -> None:
         if undo := _rollback_remedies(snapshot):
             message = f"{rollback.title} is complete, and a newer release has followed"
             raise Refusal(message, Rule.ACTING_RISEN, *undo)
-        back = run(Act.ROLLBACK, earlier)
+        back = run(advised.RollBack(earlier))
         back = after_abort(record.rollout, back) if record.rollout else back
         back = replace(back, condition=f"if {earlier} can read your data")
         raise Refusal(message, Rule.ACTING_RISEN, back, ROLL_OUT_FIX)
@@ -623,16 +622,16 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
             raise Refusal(
                 f"the upgrade is not complete on {turn_text(turn, snapshot.members[turn.node])}",
                 Rule.TURN_STOPPED,
-                fix("fix the cause").before(run(Act.RETRY, node=turn.node)),
+                fix("fix the cause").before(run(advised.Retry(), turn.node)),
                 abort_or_roll_back(rollout),
-                run(Act.SKIP, node=turn.node).only(If.TRUSTED),
+                run(advised.Skip(), turn.node).only(If.TRUSTED),
             )
     paused_by, bystanders = rollout.pause.by, failed_bystanders(snapshot)
     if paused_by in blamed_members(snapshot):  # the operator accepts the failed requests or crashes
         rollout = overrule_disturbances(snapshot, rollout)
         snapshot = with_rollout(snapshot, rollout)
     for member, why in failed_after_upgrade(snapshot) if rollout.phase.is_careful else ():
-        skip = run(Act.SKIP, node=member.id).only(If.TRUSTED)
+        skip = run(advised.Skip(), member.id).only(If.TRUSTED)
         raise Refusal(
             why, Rule.UNHEALTHY, abort_or_roll_back(rollout), fix("fix {nodes}", member.id), skip
         )
@@ -658,7 +657,7 @@ def _with_waiver(snapshot: RolloutSnapshot, rollout: Rollout, command: RetryNode
         raise Refusal(
             f"--unprepared needs a failed prepare step in a rollback, and {node} has none",
             Rule.NOTHING_TO_RETRY,
-            run(Act.RETRY, node=node).to("repeat its failed step"),
+            run(advised.Retry(), node).to("repeat its failed step"),
             _SEE_NODES,
         )
     return replace(rollout, prepare_waived=(*others, node))

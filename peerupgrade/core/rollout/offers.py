@@ -14,8 +14,6 @@ from itertools import takewhile
 
 from msgspec.structs import replace
 
-from peerupgrade.core.calendar.windows import ALWAYS
-from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.messages.requests import (
     SetBake,
     SetDowngrade,
@@ -23,10 +21,12 @@ from peerupgrade.core.messages.requests import (
     SetRepartition,
     SetRollout,
 )
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.rollout import TurnState
+from peerupgrade.core.model.rollout_kinds import RESTART
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
-    A_WORKING_RELEASE,
     ASK_WHY,
     DEPLOY_FIX,
     Act,
@@ -35,6 +35,7 @@ from peerupgrade.core.model.ways import (
     Way,
     Ways,
     install,
+    run,
 )
 from peerupgrade.core.raising.blockers import highest_installed
 from peerupgrade.core.raising.downgrade import (
@@ -52,46 +53,43 @@ from peerupgrade.errors import PeerUpgradeError
 
 CommandRequest = SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
 _CHECKS_PER_KIND_MAX = 10
-_CHANGES: dict[str, tuple[str, object]] = {
-    "--canary": ("canary", 0),
-    "--bake": ("bake_ms", 0),
-    "--soak": ("soak_ms", 0),
-    "--probation": ("probation_ms", 0),
-    "--not-before": ("not_before", ""),
-    "--window": ("windows", (ALWAYS,)),
-}
+_INTERRUPTING = (advised.Skip, advised.Abort, advised.RollBack)
 
 
-def command_of(way: Way, scheme: str, by: str) -> commands.OperatorCommand | None:
-    """Return the command that a remedy stands for, applied to the first of its nodes.
+def command_of(way: Way, by: str) -> commands.OperatorCommand | None:
+    """Return a remedy's command as the operator `by` gives it, for the first of its nodes.
 
-    The result is None if `apply_command` does not handle the remedy, or if it names no valid
-    version.
+    The result is None if `apply_command` does not handle the remedy, or if it lacks its version.
     """
-    node, now, first = "".join(way.nodes[:1]), "--now" in way.arguments, "".join(way.arguments[:1])
-    if way.act in (Act.ROLLBACK, Act.ROLL_OUT, Act.DOWNGRADE):
-        version = format_version(scheme, first) if first != A_WORKING_RELEASE else None
-        if version is None:
-            return None
-        if way.act == Act.ROLL_OUT:
-            return commands.StartRollout(version, by)
-        only_acting = RequestDowngrade(version, by, converts_back="--convert-back" in way.arguments)
-        return only_acting if way.act == Act.DOWNGRADE else StartDowngrade(version, by, now=now)
-    if way.act == Act.CHANGE:
-        if first == "--budget":
-            return commands.ChangeRollout({"budget": int(way.arguments[1])}, by)
-        return commands.ChangeRollout(dict(map(_CHANGES.__getitem__, way.arguments[::2])), by)
-    known: dict[str, commands.OperatorCommand] = {
-        Act.RETRY: commands.RetryNode(node, by, unprepared="--unprepared" in way.arguments),
-        Act.SKIP: commands.SkipNode(node, by, now=now),
-        Act.RESUME: commands.ResumeRollout(by),
-        Act.PAUSE: commands.PauseRollout(by, "errors"),
-        Act.ABORT: commands.AbortRollout(by, now=now),
-        Act.RESTART: commands.StartTask("restart", by),
-        Act.END_BAKE: EndBake(by),
-        Act.UNFREEZE: RemoveFreeze(first.strip("'"), by),
-    }
-    return known.get(way.act)
+    node = "".join(way.nodes[:1])
+    command: commands.OperatorCommand | None
+    match way.command:
+        case advised.RollOut(Version() as version):
+            command = commands.StartRollout(version, by)
+        case advised.RollBack(Version() as version, now):
+            command = StartDowngrade(version, by, now=now)
+        case advised.Downgrade(version, converts_back):
+            command = RequestDowngrade(version, by, converts_back=converts_back)
+        case advised.Change(changes):
+            command = commands.ChangeRollout(dict(changes), by)
+        case advised.Retry(unprepared):
+            command = commands.RetryNode(node, by, unprepared=unprepared)
+        case advised.Skip(now):
+            command = commands.SkipNode(node, by, now=now)
+        case advised.Pause(reason):
+            command = commands.PauseRollout(by, reason)
+        case advised.Abort(now):
+            command = commands.AbortRollout(by, now=now)
+        case advised.Unfreeze(period):
+            command = RemoveFreeze(period, by)
+        case _:
+            without_arguments: dict[object, commands.OperatorCommand] = {
+                advised.Resume(): commands.ResumeRollout(by),
+                advised.Restart(): commands.StartTask(RESTART, by),
+                advised.EndBake(): EndBake(by),
+            }
+            command = without_arguments.get(way.command)
+    return command
 
 
 class Offers:
@@ -111,7 +109,7 @@ class Offers:
         """
         offered = []
         for way in ways:
-            answers = self._answers[kind, way.act, way.arguments] if way.nodes else []
+            answers = self._answers[kind, way.act, way.command] if way.nodes else []
             if len(answers) < _CHECKS_PER_KIND_MAX:
                 answers.append((found := self._offered(way)) is not None)
             else:
@@ -131,21 +129,18 @@ class Offers:
         if not snapshot.verified:  # members may be excluded once they have had time to report
             is_early = snapshot.is_change_unnoticed or snapshot.now_ms < snapshot.quarantine_ends_ms
             return way if way.act == Act.EXCLUDE and not is_early else None
-        if (
-            "--now" in way.arguments
-            and not way.condition
-            and _would_leave_partial_install(snapshot, way)
-        ):
+        interrupts = isinstance(way.command, _INTERRUPTING) and way.command.now
+        if interrupts and not way.condition and _would_leave_partial_install(snapshot, way):
             # Interrupting the repair of a partial install could put that install into service.
             return None
         if not is_formed(snapshot):
-            return _accepted(snapshot, way, snapshot.record.scheme)
+            return _accepted(snapshot, way)
         completed = _with_version(snapshot, way)
-        if completed and completed.act == Act.ROLLBACK and _target_fails(snapshot, completed):
+        if completed and _target_fails(snapshot, completed):
             # The older release is failing, too. Only the operator can tell whether it would work
             # again, so the advice states that condition.
             completed = completed.only(If.OLDER_WORKS)
-        return completed and _accepted(snapshot, completed, snapshot.record.scheme)
+        return completed and _accepted(snapshot, completed)
 
 
 def _with_version(snapshot: FormedSnapshot, way: Way) -> Way | None:
@@ -154,11 +149,11 @@ def _with_version(snapshot: FormedSnapshot, way: Way) -> Way | None:
     If all members are ephemeral, a rollout or a rollback becomes advice to use the platform that
     runs their containers.
     """
-    goes_back = way.act == Act.ROLLBACK and all(word.startswith("--") for word in way.arguments)
-    if not goes_back and (way.act, way.arguments) != (Act.ROLL_OUT, (A_WORKING_RELEASE,)):
+    command = way.command
+    if not isinstance(command, advised.RollBack | advised.RollOut) or command.version is not None:
         return way
     record, on_platform = snapshot.record, are_all_ephemeral(snapshot.members.values())
-    if not goes_back:
+    if isinstance(command, advised.RollOut):
         if on_platform:
             return DEPLOY_FIX
         can_begin = snapshot.members and not (record.rollout or record.downgrade)
@@ -167,23 +162,25 @@ def _with_version(snapshot: FormedSnapshot, way: Way) -> Way | None:
         return None
     if on_platform and target >= record.acting:
         return install(target, words=f"let the platform deploy {target} again")
-    return replace(way, arguments=(str(target), *way.arguments))
+    completed = run(replace(command, version=target))
+    return replace(completed, condition=way.condition, purpose=way.purpose, then=way.then)
 
 
-def _target_fails(snapshot: FormedSnapshot, rollback: Way) -> bool:
-    """True if the release at which this rollback would end is failing on some members."""
-    release = format_version(snapshot.record.scheme, rollback.arguments[0])
-    goes_further = any(way.act == Act.ROLLBACK for way in rollback.then)
-    return not goes_further and bool(failing_with_older(snapshot, release))
+def _target_fails(snapshot: FormedSnapshot, way: Way) -> bool:
+    """True if a remedy is a rollback, and would end at a release that fails on some members."""
+    goes_further = any(following.act == Act.ROLLBACK for following in way.then)
+    if not isinstance(way.command, advised.RollBack) or goes_further:
+        return False
+    return bool(failing_with_older(snapshot, way.command.version))
 
 
-def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:
+def _accepted(snapshot: Snapshot, way: Way) -> Way | None:
     """Return the remedy if its command would be accepted now, and None if it would be refused.
 
     For a rollback that only a running rollout prevents, the result is the advice to abort that
     rollout first.
     """
-    command = command_of(way, scheme, "")
+    command = command_of(way, "")
     try:
         if command is not None:
             # This is a dry run: the request is discarded, and only a refusal matters.

@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import format_version
-from peerupgrade.core.model import groups
+from peerupgrade.core.model import advised, groups
 from peerupgrade.core.model.good_release import (
     good_release,
     is_rejected_release,
@@ -27,7 +27,7 @@ from peerupgrade.core.model.service import (
 )
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import ASK_WHY, Act, Way, run
+from peerupgrade.core.model.ways import ASK_WHY, Way, run
 from peerupgrade.core.raising.blockers import highest_installed
 from peerupgrade.core.rollout.changes import abandon_turn, with_rollout
 from peerupgrade.core.rollout.members import (
@@ -145,10 +145,10 @@ def end_rollback_early(snapshot: RolloutSnapshot) -> Way:
     """
     rollout = snapshot.record.rollout
     if rollout.phase is not RolloutPhase.ROLLING_BACK:
-        return run(Act.ABORT).to("give up")
+        return run(advised.Abort()).to("give up")
     begun = names_in_turn(snapshot).union(member.id for member in members_not_back(snapshot))
     left = filter(None, (pending_names(snapshot), begun - rollout.skipped_set))
-    skips = [Way(Act.SKIP, tuple(sort_naturally(names))) for names in left]
+    skips = [run(advised.Skip(), *sort_naturally(names)) for names in left]
     return skips[0].to("end the rollback early").before(*skips[1:]) if skips else ASK_WHY
 
 

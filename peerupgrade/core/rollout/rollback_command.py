@@ -29,6 +29,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.messages.requests import SetDowngrade, SetRollout
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.good_release import (
     good_release,
     is_build_of,
@@ -46,7 +47,6 @@ from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
     ASK_WHY,
-    Act,
     Way,
     Ways,
     fix,
@@ -249,7 +249,7 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
         if version == record.acting and record.bake is not None and not holds_of(record):
             evidence += (
                 f"; {record.bake.version} is not active yet, but its bake time is running."
-                " `peerupgrade hold` keeps it from becoming active meanwhile"
+                " `peerupgrade hold --reason rollback` keeps it from becoming active meanwhile"
             )
         found.append(Obstacle(Rule.EPHEMERAL, evidence, (way,)))
     elif {member.id for member in newer if takes_part(member)} <= set(command.skip):
@@ -283,11 +283,11 @@ def _running_rollout_obstacle(
 ) -> Obstacle:
     """Return the obstacle that a running rollout is to the command, with remedies that fit."""
     version, good = command.version, rollback_target(snapshot)
-    evidence, again = in_progress(rollout), run(Act.ROLLBACK, version)
+    evidence, again = in_progress(rollout), run(advised.RollBack(version))
     acting, first = snapshot.record.acting, again
     if version < acting < (highest_installed(snapshot) or acting):
         # The acting version cannot be lowered before the newer release is gone again.
-        first = run(Act.ROLLBACK, acting).before(AGAIN_AFTERWARDS)
+        first = run(advised.RollBack(acting)).before(AGAIN_AFTERWARDS)
     ways: Ways = (after_abort(rollout, first),)
     if repeated_rollout(snapshot, command) is not None:
         evidence = f"the rollback to {version} has begun already"
@@ -295,7 +295,7 @@ def _running_rollout_obstacle(
     elif good and rollout.kind.can_be_rolled_back and not is_too_late(snapshot.record, rollout):
         evidence += f", and the last good release is {good}"
         if rollout.phase is not RolloutPhase.ROLLING_BACK:
-            back = run(Act.ROLLBACK, good)
+            back = run(advised.RollBack(good))
             ways = (back.before(_WAIT_FOR_END, again) if version < good else back,)
         elif version > good:
             ways = remedies_to_end(rollout)
@@ -308,7 +308,7 @@ def _running_rollout_obstacle(
 def after_abort(rollout: Rollout, way: Way) -> Way:
     """Return the remedy of ending the rollout, followed by `way`, which the rollout blocks."""
     if rollout.phase.goes_forward:
-        return run(Act.ABORT).before(_WAIT_FOR_END, way)
+        return run(advised.Abort()).before(_WAIT_FOR_END, way)
     return _WAIT_FOR_END.before(way)
 
 

@@ -63,7 +63,8 @@ async def sign_off(
     else:
         _log.warning(
             "%s: The store did not confirm the stop, so the node is still a member and holds"
-            " back upgrades. Start it again, or run: peerupgrade exclude %s --confirm-stopped",
+            " back upgrades. Start it again, or run: peerupgrade exclude %s --confirm-stopped"
+            " --reason gone",
             *(settings.name, settings.name),
         )
 
@@ -94,7 +95,8 @@ async def sign_off_quickly(
     if stop.leave and not settings.lease_s and not driver.stopped.is_set():
         _log.warning(
             "%s: The stop was cancelled while %s, so the node may still be a member and hold back"
-            " upgrades. Start it again, or run: peerupgrade exclude %s --confirm-stopped",
+            " upgrades. Start it again, or run: peerupgrade exclude %s --confirm-stopped"
+            " --reason gone",
             settings.name,
             "the store did not answer" if is_idle else "an operation, hook or job was running",
             settings.name,

@@ -9,7 +9,6 @@ The cluster may refuse any deploy or rollback. The installation then stays with 
 """
 
 import asyncio
-import shlex
 from collections import Counter
 from contextlib import asynccontextmanager, suppress
 from random import Random
@@ -263,11 +262,9 @@ class History:
 
     async def _decide_on_migrations(self, report):
         """Answer for each migration that `why` asks about, after a look at the database."""
-        scheme, asked = await self.operations.read_scheme(), []
-        for way in (way for blocker in report.blockers for way in blocker.ways):
-            if way.act == Act.RUN_MIGRATION:
-                version, name = shlex.split(way.arguments[0])
-                asked.append(Migration(scheme.parse(version), name))
+        ways = (way for blocker in report.blockers for way in blocker.ways)
+        commands = (way.command for way in ways if way.act == Act.RUN_MIGRATION)
+        asked = [Migration(command.version, command.name) for command in commands]
         for migration in (*asked, *await self.operations.missed_migrations(report)):
             is_done = migration.version.text in self.effects
             await self.operations.run_command(MigrationOrder(migration, is_done, "ann"))

@@ -5,7 +5,6 @@ written only once, and its key names the coupon that it was given. The model let
 only if the program or the operator has named it as lossy.
 """
 
-import shlex
 from contextlib import suppress
 from functools import partial
 from itertools import count, pairwise
@@ -62,9 +61,8 @@ class RareFields:
     async def accept_losses(self, node, report):
         """Let the operator run the command with which `why` offers to give a coupon up."""
         for way in (way for blocker in report.blockers for way in blocker.ways):
-            if way.act == Act.RETRY_DATA and "--lossy" in way.arguments[0]:
-                *options, collection = shlex.split(way.arguments[0])
-                fields = [option.removeprefix("--lossy=") for option in options]
+            if way.act == Act.RETRY_DATA and way.command.lossy:
+                collection, fields = way.command.collection, list(way.command.lossy)
                 assert collection == "orders", f"{collection} would lose {fields}"
                 self._excused |= {k for k in await self._coupons(node) if k.split()[0] in fields}
                 await node.operations.shared_data.accept_loss(collection, fields, "ann")

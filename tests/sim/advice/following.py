@@ -29,7 +29,7 @@ from peerupgrade.core.model.service import (
 )
 from peerupgrade.core.model.snapshot import is_formed
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import NO_ACTION, Act, Refusal, Way
+from peerupgrade.core.model.ways import NO_ACTION, Act, Refusal, Way, change
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.rollback_command import StartDowngrade
@@ -231,7 +231,7 @@ class AdviceFollower:
             set(),
         )
         # The next turn begins with or without a bake time, so this remedy does not cause it.
-        if way.act == Act.CHANGE and way.arguments[0] == "--bake":
+        if way.command == change(bake_ms=0).command:
             self._bad_releases = set()
         if self._bad_releases:
             self._coverage.note("S66")

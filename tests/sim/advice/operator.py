@@ -8,7 +8,6 @@ remedy can be carried out at all.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
@@ -25,6 +24,7 @@ from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages import inputs, requests
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import Done, Failed, Reply, Resolved, SnapshotRead
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.migration_notes import Migration
@@ -32,7 +32,6 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.ways import (
-    A_WORKING_RELEASE,
     ASK_WHY,
     SEE_OTHERS,
     Act,
@@ -200,7 +199,7 @@ class Operator:
             case If.OLDER_WORKS | If.OLDER_BROKEN:
                 seen = self.state()
                 older = rollback_target(seen) if is_formed(seen) else None
-                older = parse_version(way.arguments[0]) if way.act == Act.ROLLBACK else older
+                older = way.command.version if isinstance(way.command, advised.RollBack) else older
                 is_bad = older is not None and world.is_bad(world.versions.index(older))
                 return is_bad == (way.condition == If.OLDER_BROKEN)
             case If.BOTH_BROKEN:
@@ -208,7 +207,7 @@ class Operator:
                     self._condition_holds(way.only(If.OLDER_BROKEN)) and not self._trusts_newest()
                 )
             case If.REMOVED:
-                release = parse_version(way.arguments[0])
+                release = getattr(way.command, "version", None)
                 living = (
                     machine for machine in world.machines.values() if machine.node is not None
                 )
@@ -259,7 +258,7 @@ class Operator:
     def _release(self, way: Way) -> str:
         """Return the release that a remedy names, or the next one that works; "" if none does."""
         world, record = self.world, self.world.store.state.record
-        if way.arguments[0] != A_WORKING_RELEASE:
+        if way.arguments[0] != advised.A_WORKING_RELEASE:
             return way.arguments[0]
         newest = max(machine.version for machine in world.machines.values())
         for release, version in list(enumerate(world.versions))[newest + 1 :]:
@@ -348,23 +347,22 @@ class Operator:
             self._ask(request)
 
     def _do(self, way: Way) -> None:
-        world, record = self.world, self.world.store.state.record
+        world = self.world
         if way.words:
             self._do_manually(way, self._machines(way))
         elif way.act == Act.ROLL_OUT:
             self.order(StartRollout(parse_version(self._release(way)), _BY))
-        elif way.act == Act.SKIP and len(way.nodes) > 1:
+        elif isinstance(way.command, advised.Skip) and len(way.nodes) > 1:
             for name in way.nodes:
-                self._do(run(Act.SKIP, *way.arguments, node=name))
-        elif way.act == Act.HOLD:
-            self.change_holds(requests.SetHold(self.name, "checking"))
-        elif way.act == Act.RELEASE:
-            _, owner = shlex.split(" ".join(way.arguments)) or ("", "")
-            self.change_holds(requests.ReleaseHold(self.name, owner=owner))
+                self._do(run(way.command, name))
+        elif isinstance(way.command, advised.Hold):
+            self.change_holds(requests.SetHold(self.name, way.command.reason))
+        elif isinstance(way.command, advised.Release):
+            self.change_holds(requests.ReleaseHold(self.name, owner=way.command.owner))
         elif way.act == Act.RESIGN:
             for machine in self._machines(way):
                 world.feed(machine, inputs.Resign())
-        elif command := record and command_of(way, record.scheme, _BY):
+        elif command := command_of(way, _BY):
             self.order(command)
         else:
             for request in self._requests(way):
@@ -395,22 +393,21 @@ class Operator:
 
     def _requests(self, way: Way) -> list[requests.Request]:
         """Return the store requests for a command that only the store checks."""
-        members, is_confirmed = self.world.store.state.members, "--confirm-stopped" in way.arguments
-        if way.act == Act.EXCLUDE:
+        members, command = self.world.store.state.members, way.command
+        if isinstance(command, advised.Exclude):
             # A stopped node that is expected back is no member, but can be excluded, too.
             numbers = {node.id: 0 for node in self.world.store.state.stopped}
             numbers |= {member.id: member.incarnation for member in members.values()}
             return [
-                requests.Exclude(name, _BY, "gone", is_confirmed, numbers[name])
+                requests.Exclude(name, _BY, "gone", command.confirm_stopped, numbers[name])
                 for name in way.nodes
                 if name in numbers and self._is_gone(name)
             ]
-        if way.act == Act.RETURN_SLOT:
-            outcome = requests.SlotOutcome(way.arguments[0].removeprefix("--"))
+        if isinstance(command, advised.ReturnSlot):
+            outcome = requests.SlotOutcome(command.outcome)
             return [requests.ReturnSlot(way.nodes[0], _BY, outcome)]
-        if way.act in (Act.SKIP_MIGRATION, Act.RUN_MIGRATION):
-            version, name = way.arguments[0].split()
-            migration = Migration(parse_version(version), name)
+        if isinstance(command, advised.SkipMigration | advised.RunMigration):
+            migration = Migration(command.version, command.name)
             order = MigrationOrder(migration, way.act == Act.SKIP_MIGRATION, _BY)
             return [order_migration(self.state(all_hooks=True), order)]
         known: dict[str, requests.Request] = {

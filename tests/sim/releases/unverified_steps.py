@@ -10,6 +10,7 @@ from __future__ import annotations
 from enum import StrEnum
 from random import Random
 
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.rollout.commands import AbortRollout, SkipNode, StartRollout
 from peerupgrade.core.rollout.rollback_command import StartDowngrade
@@ -139,7 +140,9 @@ class Hearsay(Script):
             world.check_evidence()
             for advice in operator.advice(operator.why()):
                 way = operator.first_remedy(advice)
-                unprepared = [one for one in advice.ways if "--unprepared" in one.arguments]
+                unprepared = [
+                    one for one in advice.ways if one.command == advised.Retry(unprepared=True)
+                ]
                 # This operator may take the offer without checking its condition.
                 if unprepared and self._rng.random() < 0.5:
                     way = unprepared[0]
