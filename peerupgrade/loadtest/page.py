@@ -21,23 +21,32 @@ _TITLES = {
     "heard": "Nodes that have heard of the last upgrade by gossip",
 }
 _BINS, _SIZE = 60, 1000
+_SCALE = "Time from the upgrade of the last node, on a logarithmic scale"
 
 
-def page(results: ScenarioResults, baseline: ScenarioResults | None) -> str:
-    """Return the page."""
+def page(results: ScenarioResults, baseline: ScenarioResults | None, failed: Sequence[str]) -> str:
+    """Return the page. `failed` has the names of the scenarios that have failed the test."""
     title = f"Convergence of {results.conditions.nodes:,} nodes"
     style = files(__package__).joinpath("page.css").read_text("utf-8")
     samples = [ms for one in results.scenarios for m in MOMENTS for ms in one.samples_ms(m)]
     axis = Axis(samples or [1.0])
+    alarms = [f"FAILED: the load test has failed in {', '.join(failed)}."] if failed else []
+    alarms += [] if results.is_complete else [summary.incomplete(results.cause)]
+    verdicts = "".join(
+        f'<li class="{"failed" if one.name in failed else "passed"}">'
+        f"{escape(summary.verdict(one))}</li>"
+        for one in results.scenarios
+    )
     parts = [
         '<!doctype html><html lang="en"><meta charset="utf-8">',
         '<meta name="viewport" content="width=device-width, initial-scale=1">',
-        f'<link rel="icon" href="data:,"><title>{title}</title><style>{style}</style>',
+        f'<link rel="icon" href="data:,"><style>{style}</style>',
+        f"<title>{'FAILED: ' if failed else ''}{title}</title>",
         f"<main><h1>{title}</h1>",
-        f"<ul>{_each('li', summary.verdicts(results))}</ul>",
+        *(f'<p class="alarm">{escape(text)}</p>' for text in alarms),
+        f"<ul>{verdicts}</ul>",
         _each("p", summary.comparison(results, baseline) if baseline else ()),
         "<h2>Share of the nodes over time</h2>",
-        "<p>Time counts from the upgrade of the last node.</p>",
         *(_curves(results, moment, axis) for moment in _TITLES),
         f"<h2>Times</h2><p>{summary.TITLE}.</p>",
         _table("times", summary.HEADINGS, summary.rows(results)),
@@ -103,12 +112,23 @@ def _distributions(scenario: ScenarioResult, axis: Axis) -> str:
 
 
 def _svg(axis: Axis, content: str, name: str) -> str:
-    lines = (f"M{step * _SIZE // axis.decades} 0V{_SIZE}" for step in range(axis.decades + 1))
+    def lines(digits: Sequence[int]) -> str:
+        return "".join(f"M{axis.place(ms) * _SIZE:.0f} 0V{_SIZE}" for ms in axis.ticks_ms(digits))
+
     return (
         f'<svg role="img" aria-label="{name}" viewBox="0 0 {_SIZE} {_SIZE}"'
-        f' preserveAspectRatio="none"><path class="grid" d="{"".join(lines)}H0"/>{content}</svg>'
+        f' preserveAspectRatio="none"><path class="grid fine" d="{lines(range(2, 10))}"/>'
+        f'<path class="grid" d="{lines([1])}H0"/>{content}</svg>'
     )
 
 
 def _labels(axis: Axis) -> str:
-    return f'<div class="axis">{_each("span", axis.labels)}</div>'
+    """Return the labels of the time axis and its name. A narrow screen has room for fewer."""
+    decades = axis.ticks_ms([1])
+    between = "between" if axis.decades == 1 else "between crowded"
+    labels = "".join(
+        f'<span class="{"decade" if ms in decades else between}"'
+        f' style="left: {axis.place(ms):.1%}">{summary.time_text(ms)}</span>'
+        for ms in axis.ticks_ms([1, 2, 5] if axis.decades < 5 else [1, 3])
+    )
+    return f'<div class="axis">{labels}</div><p class="scale">{_SCALE}</p>'

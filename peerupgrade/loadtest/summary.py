@@ -64,6 +64,11 @@ def number_text(number: float) -> str:
     return f"{number:,.0f}" if abs(number) >= 10 else f"{number:.1f}"
 
 
+def time_text(ms: float) -> str:
+    """Format a round time for an axis."""
+    return f"{ms / 1000:g} s" if ms >= 1000 else f"{ms:g} ms"
+
+
 class Axis:
     """A logarithmic axis of time over whole decades, because faults change times a hundredfold."""
 
@@ -78,8 +83,12 @@ class Axis:
     @property
     def labels(self) -> list[str]:
         """The times at the ends of all decades."""
-        times_ms = (10.0 ** (self._low + step) for step in range(self.decades + 1))
-        return [f"{ms / 1000:g} s" if ms >= 1000 else f"{ms:g} ms" for ms in times_ms]
+        return [time_text(ms) for ms in self.ticks_ms([1])]
+
+    def ticks_ms(self, digits: Sequence[int]) -> list[float]:
+        """Return the times that begin with one of these digits, and the end of the axis."""
+        powers = [10.0 ** (self._low + step) for step in range(self.decades + 1)]
+        return [*(power * digit for power in powers[:-1] for digit in digits), powers[-1]]
 
     def heights(self, samples_ms: Sequence[float], bins: int) -> list[float]:
         """Return a histogram whose highest bin is 1."""
@@ -96,7 +105,7 @@ def histogram(results: ScenarioResults, blocks: str = " ▁▂▃▄▅▆▇█
         return
     axis = Axis([ms for of_scenario in samples.values() for ms in of_scenario])
     step, indent = 48 // axis.decades, max(map(len, samples)) + 2
-    yield "When the nodes switched"
+    yield "When the nodes switched, on a logarithmic scale"
     for name, of_scenario in samples.items():
         heights = axis.heights(of_scenario, step * axis.decades)
         bars = "".join(blocks[ceil(height * (len(blocks) - 1))] for height in heights)
@@ -108,21 +117,26 @@ def verdicts(results: ScenarioResults) -> Iterator[str]:
     """Yield the answer for each scenario: whether all nodes have switched, and how fast."""
     if not results.is_complete:
         yield incomplete(results.cause)
-    for scenario in results.scenarios:
-        if scenario.violations:
-            yield f"{scenario.name} FAILED: {' '.join([*scenario.violations, *scenario.exceeded])}"
-        else:
-            raises = counted(len(scenario.raises), "raise")
-            seen = f"every node switched in {raises}, and none early."
-            times = scenario.times["switched"]
-            seen += (
-                f" The median node needed {number_text(times.median_ms)} ms from the last upgrade,"
-                f" and the slowest {number_text(times.max_ms)} ms."
-            )
-            if fault := SCENARIOS[scenario.name].struck:
-                struck = sum(len(one.struck) for one in scenario.raises)
-                seen += f" A node was {fault} {counted(struck, 'time')}."
-            yield " ".join([f"{scenario.name}: {seen}", *scenario.exceeded])
+    yield from map(verdict, results.scenarios)
+
+
+def verdict(scenario: ScenarioResult) -> str:
+    """Return the answer for one scenario, which begins with its failures if it has any."""
+    failures = " ".join([f"{scenario.name} FAILED:", *scenario.violations, *scenario.exceeded])
+    if scenario.violations:
+        return failures
+    times = scenario.times["switched"]
+    seen = (
+        f"switched in {counted(len(scenario.raises), 'raise')}, and none early. The median node"
+        f" needed {number_text(times.median_ms)} ms from the last upgrade, and the slowest"
+        f" {number_text(times.max_ms)} ms."
+    )
+    if fault := SCENARIOS[scenario.name].struck:
+        struck = sum(len(one.struck) for one in scenario.raises)
+        seen += f" A node was {fault} {counted(struck, 'time')}."
+    if scenario.exceeded:
+        return f"{failures} Every node {seen}"
+    return f"{scenario.name}: every node {seen}"
 
 
 def incomplete(cause: str) -> str:

@@ -66,16 +66,19 @@ def run(plan: Plan, reporting: Reporting) -> int:
     results = plan.empty_results()
     show = partial(_show, results, baseline, reporting)
     run_with_progress(partial(run_scenarios, plan, results), show)
-    failed = [
+    if failed := _failed(results, reporting):
+        print_message(f"the load test has failed in {', '.join(failed)}")
+    return ExitCode.NOT_SETTLED if failed else ExitCode.OK
+
+
+def _failed(results: ScenarioResults, reporting: Reporting) -> list[str]:
+    return [
         one.name
         for one in results.scenarios
         if one.violations
         or one.exceeded
         or (reporting.fail_if_slower and any(d.verdict == "slower" for d in one.differences))
     ]
-    if failed:
-        print_message(f"the load test has failed in {', '.join(failed)}")
-    return ExitCode.NOT_SETTLED if failed else ExitCode.OK
 
 
 def _check(plan: Plan, reporting: Reporting) -> None:
@@ -111,7 +114,8 @@ def _show(
         _print(results, verdicts, as_json=reporting.as_json)
     finally:  # neither a closed pipe nor a full disk may lose both forms of the results
         if reporting.report is not None:
-            write_file(reporting.report, page(results, baseline).encode(), "report")
+            html = page(results, baseline, _failed(results, reporting))
+            write_file(reporting.report, html.encode(), "report")
 
 
 def _print(results: ScenarioResults, verdicts: Sequence[str], *, as_json: bool) -> None:
