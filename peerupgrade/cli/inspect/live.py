@@ -3,27 +3,41 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import sys
 import webbrowser
 from contextlib import aclosing
+from html import escape
+from typing import Annotated
+from urllib.parse import quote, urlsplit
 
 from peerupgrade.adapters.stdout import has_reader
+from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import write_private_file
 from peerupgrade.api.structs.status import Event
 from peerupgrade.cli.declare import command
+from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, AskedNode, Target, choose, connect, next_poll
 from peerupgrade.cli.terminal.show import Outage, print_message
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
+from peerupgrade.settings import is_loopback
 
 _REDIRECT = """<!DOCTYPE html>
 <meta charset="utf-8">
-<meta http-equiv="refresh" content="0; url={url}/ui#token={token}">
+<meta http-equiv="refresh" content="0; url={address}">
 <title>peerupgrade</title>
 """
 
 
 @command("ui")
-async def ui(*, target: AskedNode = DEFAULT) -> int:
+async def ui(
+    *,
+    prints: Annotated[
+        bool, flag("Print the address with the token, and open no browser.", name="--print")
+    ] = False,
+    target: AskedNode = DEFAULT,
+) -> int:
     """Open the live page of the cluster in a browser.
 
     Every node serves the page at `/ui`. It shows nodes, rollout, shared data and history
@@ -31,27 +45,61 @@ async def ui(*, target: AskedNode = DEFAULT) -> int:
     node's token, which changes need. With --store, the command itself serves the page,
     until it is interrupted.
 
+    For a browser on another machine, --print prints an address that contains the token, so keep
+    it as secret as a password. On a terminal, that also happens if no browser is found.
+
     Examples:
         peerupgrade ui
-        peerupgrade ui --node n2
+        peerupgrade ui --print --node n2
     """
     chosen = choose(target)
     client = chosen.client
     await client.live()  # says what is wrong better than a browser does
-    # Other users can read the arguments of a browser, so the token reaches it by a private file.
-    file = write_private_file("ui.html", _REDIRECT.format(url=client.url, token=client.token))
-    is_open = await asyncio.to_thread(webbrowser.open, file.as_uri())
+    page = _page_of(client)
+    # A browser never sends the fragment, so the token stays out of the logs of proxies.
+    address = f"{page}#token={quote(client.token, safe='')}" if client.token else page
+    is_open = not prints and await _open_in_browser(address)
+    # Unless it was asked for, a token must not get into the log of a service or a pipeline.
+    is_printed = prints or (not is_open and sys.stdout.isatty())
     if chosen.visitor is not None:
-        print_message(f"serving {client.url}/ui until Ctrl-C; {file} opens it with the token")
+        print_message(f"serving {page} until Ctrl-C")
+    if is_printed:
+        _print_address(address, has_token=bool(client.token))
+    elif is_open:
+        print_message(f"{page} is open in your browser")
+    else:
+        print_message(
+            f"no browser was found to open {page}. For an address with the token, which changes"
+            " need, add --print"
+        )
+    if chosen.visitor is not None:
         await asyncio.Event().wait()
-    if is_open:
-        print_message(f"{client.url}/ui is open in your browser")
-        return ExitCode.OK
-    print_message(
-        f"no browser was found here: open {client.url}/ui in one; to change anything, it needs the"
-        " token of the node"
-    )
-    return ExitCode.FAILURE
+    return ExitCode.OK if is_open or is_printed else ExitCode.FAILURE
+
+
+def _page_of(client: Client) -> str:
+    url = client.url if "://" in client.url else f"http://{client.url}"
+    return f"{url.rstrip('/')}/ui"
+
+
+async def _open_in_browser(address: str) -> bool:
+    # Other users can read the arguments of a browser, so the token reaches it by a private file.
+    file = write_private_file("ui.html", _REDIRECT.format(address=escape(address)))
+    return await asyncio.to_thread(webbrowser.open, file.as_uri())
+
+
+def _print_address(address: str, *, has_token: bool) -> None:
+    """Print the page's address, and as messages what else it takes to use it."""
+    url = urlsplit(address)
+    if url.port and is_loopback(url.hostname or ""):
+        place = url.netloc.rpartition("@")[2]
+        tunnel = f"ssh -N -L {url.port}:{place} {socket.gethostname()}"
+        print_message(f"on another machine, first forward the port: {tunnel}")
+    if has_token:
+        print_message("this address contains the token, so do not share it")
+    else:
+        print_message("no token of this node is known here; changes need PEERUPGRADE_TOKEN")
+    print(address, flush=True)
 
 
 @command("watch", responds="events")
