@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Sequence
 from html import escape
 
 from peerupgrade.api.structs.members import Members
@@ -10,6 +11,9 @@ from peerupgrade.api.structs.status import Cluster
 from peerupgrade.core.assessment.assess import Assessment
 from peerupgrade.core.assessment.member_states import shown_state
 from peerupgrade.guide.html import make_document
+
+# A cell is at least as wide as its longest word, whatever the style sheet says.
+_LONG_WORD = re.compile(r"(?<=\S{20})(\S{1,20})")
 
 
 def plain_page(cluster: Cluster, members: Members, assessment: Assessment) -> str:
@@ -49,7 +53,18 @@ def plain_page(cluster: Cluster, members: Members, assessment: Assessment) -> st
     )
 
 
-def _table(heads: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
-    lines = [f"<tr>{''.join(f'<th>{escape(head)}</th>' for head in heads)}</tr>"]
-    lines += [f"<tr>{''.join(f'<td>{escape(cell)}</td>' for cell in row)}</tr>" for row in rows]
-    return f"<table>{''.join(lines)}</table>"
+def _cell(text: str) -> str:
+    """Escape a text, and let its long words break, so that they do not widen the page."""
+    return "<wbr>".join(map(escape, filter(None, _LONG_WORD.split(text))))
+
+
+def _table(heads: Sequence[str], rows: Iterable[Iterable[str]]) -> str:
+    """Render a table. On a narrow screen, the style sheet moves each heading into its cells."""
+    starts = [f'<td data-head="{head}">' if head else "<td>" for head in heads]
+    lines = (
+        "".join(f"{start}{_cell(cell)}</td>" for start, cell in zip(starts, row, strict=True))
+        for row in rows
+    )
+    top = "".join(f"<th>{head}</th>" for head in heads)
+    body = "".join(f"<tr>{line}</tr>" for line in lines)
+    return f"<table><thead><tr>{top}</tr></thead>{body}</table>"
