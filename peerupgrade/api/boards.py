@@ -26,9 +26,10 @@ from peerupgrade.api.responses import (
     newest_record,
     upgrade_response,
 )
+from peerupgrade.api.screen_words import shown_author
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.api.structs.board import Board, Concern, Headline
-from peerupgrade.api.structs.members import Member
+from peerupgrade.api.structs.members import ExcludedMember, Member, Slot
 from peerupgrade.api.structs.status import Why
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.model.record import ClusterRecord
@@ -38,7 +39,7 @@ _UNREAD_MAX = 30
 _QUIET_MESSAGES_MAX = 10
 _REMARKS_EVERY = 15  # reports; the warnings that need further requests to the store are rare
 
-_PARTS = ("cluster", "upgrade", "why", "headline", "concerns", "warnings")
+_PARTS = ("cluster", "upgrade", "why", "headline", "concerns", "warnings", "excluded", "slots")
 _Part = TypeVar("_Part", bound=Freshness)
 _TIMELESS = {"now": None, "now_ms": None, "as_of": None, "as_of_ms": None}
 
@@ -132,6 +133,8 @@ class _Latest:
         members = [member for _, member in self._members.values()]
         upgrade, why = upgrade_response(report, gossip), why_of(view, report, remarks, members)
         assessment = assess_answers(upgrade, members, why)
+        excluded = report.snapshot.excluded if report.snapshot is not None else {}
+        slots = report.snapshot.slots if report.snapshot is not None else {}
         self.board = Board(
             **freshness(report),
             name=view.cluster,
@@ -142,6 +145,11 @@ class _Latest:
             headline=Headline.of(assessment.verdict),
             concerns=tuple(map(Concern.of, assessment.concerns)),
             warnings=as_findings(assessment.warnings),
+            excluded=tuple(ExcludedMember.of(excluded[n], name=n) for n in sorted(excluded)),
+            slots=tuple(
+                Slot.of(slots[name], name=name, by=shown_author(slots[name].by))
+                for name in sorted(slots)
+            ),
             members=tuple(members),
         )
         changes: dict[str, Any] = {
@@ -149,13 +157,14 @@ class _Latest:
             for name, value in asdict(self.board).items()
             if name in _PARTS and value != getattr(before, name)
         }
+        has_new_part = bool(changes)  # a part that has become empty is news, too
         changes["members"] = tuple(
             member
             for member in members
             if member.name not in known or known[member.name][1] != member
         )
         changes["gone"] = tuple(known.keys() - self._members.keys())
-        is_quiet = not any(changes.values()) and self.board.note == before.note
+        is_quiet = not (has_new_part or any(changes.values())) and self.board.note == before.note
         self._quiet = self._quiet + 1 if is_quiet else 0
         if is_quiet and self._quiet % _QUIET_MESSAGES_MAX:
             return None

@@ -13,6 +13,7 @@ from peerupgrade.errors import ConfigError
 JSON = "application/json"
 EVENT_STREAM = "text/event-stream"
 HTML = "text/html; charset=utf-8"
+KEEP_ALIVE_S = 15.0  # a stream is never silent for longer
 
 P = ParamSpec("P")
 Q = TypeVar("Q")

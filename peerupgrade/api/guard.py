@@ -61,19 +61,19 @@ class Guard:
         self._loopback = loopback
         self._limits = SourceLimits(_REQUESTS_PER_S, _REQUESTS_BURST)
 
-    def check(self, request: web.Request, scope: Scope) -> str:
-        """Raise `HttpError` unless a request may use `scope`; return its token's name, or ""."""
+    def check(self, request: web.Request, scope: Scope) -> Token | None:
+        """Raise `HttpError` unless a request may use `scope`; return its token, if one counts."""
         if not self._loopback and not self._limits.allow(request.remote or "", time.monotonic()):
             raise HttpError(429, "too many requests", "wait a moment")
         _check_origin(request)
         if scope is Scope.PAGE:
-            return ""
+            return None
         token = _find_token(request, self._tokens)
         if token is None:
             if self._loopback:
                 _check_host(request)
             if scope is Scope.PUBLIC or (self._loopback and scope is Scope.READ):
-                return ""
+                return None
             raise _no_token(request, self._tokens)
         self._limits.add_known(request.remote or "", time.monotonic())
         if not token.scope.includes(scope):
@@ -82,7 +82,7 @@ class Guard:
                 f"the token {token.name} may not do this",
                 f"use a token with the scope {scope.name.lower()}",
             )
-        return token.name
+        return token
 
 
 def _check_host(request: web.Request) -> None:

@@ -24,12 +24,12 @@ from peerupgrade.api.guard import HttpError
 from peerupgrade.api.node_output import NodeEvent
 from peerupgrade.api.node_view import ClusterReport, NodeView
 from peerupgrade.api.plain_page import plain_page
-from peerupgrade.api.screen_words import release_text, vocabulary
+from peerupgrade.api.screen_words import release_text
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.status import Finding
-from peerupgrade.api.structs.strategy import StrategyChanges, changes_in, options_of
+from peerupgrade.api.structs.strategy import StrategyChanges, changes_in
 from peerupgrade.core.data.open_jobs import possible_backlogs
 from peerupgrade.core.data.rehearsal import Part, Rehearsal
 from peerupgrade.core.explain.rollout_timeline import latest_rollout
@@ -131,9 +131,7 @@ class Handlers:
 
     @_answers(Contract.ui_script)
     async def _ui_script(self, _: NoParameters) -> str:
-        usual = msgspec.json.encode(options_of(DEFAULT_STRATEGY)).decode()
-        words = msgspec.json.encode(vocabulary()).decode()
-        return f"const STRATEGY = {usual};\nconst WORDS = {words};\n{ui.asset('app.js')}"
+        return ui.script()
 
     @_answers(Contract.ui_style)
     async def _ui_style(self, _: NoParameters) -> str:

@@ -6,6 +6,7 @@ import asyncio
 import re
 from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import aclosing
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 
 from peerupgrade.api import ui
 from peerupgrade.api.certificates import ServerCertificate
-from peerupgrade.api.declare import JSON, Endpoint, Stream
+from peerupgrade.api.declare import JSON, KEEP_ALIVE_S, Endpoint, Stream
 from peerupgrade.api.endpoints import ENDPOINTS, Contract
 from peerupgrade.api.guard import Guard, HttpError, errors_as_json
 from peerupgrade.api.listener import Listener, open_listener
@@ -22,15 +23,16 @@ from peerupgrade.api.node_view import NodeView
 from peerupgrade.api.routes import HANDLERS, Handlers
 from peerupgrade.api.structs.base import TEXT_MAX
 from peerupgrade.api.structs.status import Probe
-from peerupgrade.api.tokens import Token
+from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.base.wording.foreign_text import to_json
 from peerupgrade.guide.html import CONTENT_SECURITY_POLICY
 from peerupgrade.settings import is_loopback, split_address
 
 _BODY_BYTES_MAX = 64 * 1024
-_KEEP_ALIVE_S = 15.0
 _SHUTDOWN_S = 1.0
 _URL_BYTES_MAX = 64 * 1024  # a query may have the whole list of a release's changes
+# The targets are relative, so that they also work under the path prefix of a proxy.
+_REDIRECTS = {"/": "ui", "/ui/": "../ui", "/guide/": "../guide"}
 
 
 def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.Application:
@@ -45,17 +47,19 @@ def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.App
 
     def route(endpoint: Endpoint[Any, Any, Any]) -> _WebHandler:
         handler = HANDLERS[endpoint.name]
-        send = _send_events if isinstance(endpoint, Stream) else _send
 
         async def respond(request: web.Request) -> web.StreamResponse:
-            name = guard.check(request, endpoint.scope)
+            token = guard.check(request, endpoint.scope)
+            name, scope = (token.name, token.scope) if token else ("", Scope.READ)
             parameters = _signed(await _read_parameters(request, endpoint), name)
             task = asyncio.current_task()
             assert task is not None
             if endpoint.is_slow:
                 slow.add(task)
             try:
-                return await send(request, endpoint, handler(handlers, parameters))
+                if isinstance(endpoint, Stream):
+                    return await _send_events(request, scope, handler(handlers, parameters))
+                return await _send(endpoint, handler(handlers, parameters))
             finally:
                 slow.discard(task)
 
@@ -71,15 +75,15 @@ def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.App
         else:
             has_head = not isinstance(endpoint, Stream)
             app.router.add_get(endpoint.path, route(endpoint), allow_head=has_head)
-    app.router.add_get("/", _lead_to_page)
+    for path, location in _REDIRECTS.items():
+        app.router.add_get(path, partial(_redirect, location))
     app.on_response_prepare.append(_protect_browsers)
     app.on_shutdown.append(cancel_slow)
     return app
 
 
-async def _lead_to_page(_: web.Request) -> web.Response:
-    """Redirect to the live page, by a relative address that also works behind a proxy."""
-    return web.Response(status=302, headers={"Location": "ui"})
+async def _redirect(location: str, _: web.Request) -> web.Response:
+    return web.Response(status=302, headers={"Location": location})
 
 
 def _number(text: str) -> int | float:
@@ -144,7 +148,7 @@ def _signed(parameters: Any, token: str) -> Any:
 
 
 async def _send(
-    _request: web.Request, endpoint: Endpoint[Any, Any, Any], answer: Coroutine[Any, Any, Any]
+    endpoint: Endpoint[Any, Any, Any], answer: Coroutine[Any, Any, Any]
 ) -> web.Response:
     response = await answer
     status = 503 if isinstance(response, Probe) and not response.passes else 200
@@ -155,9 +159,14 @@ async def _send(
 
 
 async def _send_events(
-    request: web.Request, endpoint: Endpoint[Any, Any, Any], events: AsyncGenerator[Any]
+    request: web.Request, scope: Scope, events: AsyncGenerator[Any]
 ) -> web.StreamResponse:
-    headers = {"Content-Type": endpoint.media_type, "X-Accel-Buffering": "no"}
+    headers = {
+        "Content-Type": Stream.media_type,
+        "X-Accel-Buffering": "no",
+        # All viewers of the live page get the same events, so this tells each what it may do.
+        "Peerupgrade-Scope": scope.name.lower(),
+    }
     response = web.StreamResponse(headers=headers)
     await response.prepare(request)
     try:
@@ -175,7 +184,7 @@ async def _send_events(
 async def _keep_alive(response: web.StreamResponse) -> None:
     """Send a comment on an event stream regularly, so that both sides notice a lost connection."""
     while True:
-        await asyncio.sleep(_KEEP_ALIVE_S)
+        await asyncio.sleep(KEEP_ALIVE_S)
         await response.write(b": keep-alive\n\n")
 
 

@@ -307,6 +307,7 @@ class FakeNode:
     async def run_command(self, asked):
         self.asked.append(asked)
         self._fail()
+        asked = getattr(asked, "command", asked)  # if it names its rollout
         if getattr(asked, "node", "n1") not in {*MEMBERS, *self.the_report.snapshot.members}:
             raise UnknownMemberError(asked.node)
         return self.reply

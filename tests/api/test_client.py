@@ -106,7 +106,7 @@ async def test_events_are_streamed_until_the_node_stops(node):
 
 
 async def test_a_stream_that_is_left_closes_its_connection(client, node, monkeypatch):
-    monkeypatch.setattr(server, "_KEEP_ALIVE_S", 0.02)
+    monkeypatch.setattr(server, "KEEP_ALIVE_S", 0.02)
     events = client.events()
     await anext(events)
     await events.aclose()

@@ -387,7 +387,7 @@ async def test_events_begin_with_the_present_state():
 
 
 async def test_an_idle_stream_is_kept_alive_until_its_client_leaves(monkeypatch):
-    monkeypatch.setattr(server, "_KEEP_ALIVE_S", 0.02)
+    monkeypatch.setattr(server, "KEEP_ALIVE_S", 0.02)
     node = FakeNode()
     async with asking(node) as client:
         async with client.get("/v1/events") as response:

@@ -67,7 +67,7 @@ async def test_all_routes_are_in_the_table_above():
         "/v1/data/parked",
         "/v1/output",
         "/v1/upgrade/picture",
-        "/",
+        *("/", "/ui/", "/guide/"),
     }
     assert paths == {*PUBLIC, *(path.partition("?")[0] for path in QUESTIONS), *COMMANDS}
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peerupgrade.api.structs.base import Freshness, Response
-from peerupgrade.api.structs.members import Member
+from peerupgrade.api.structs.members import ExcludedMember, Member, Slot
 from peerupgrade.api.structs.status import Cluster, Finding, Why
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.core.model.ways import Way
@@ -63,6 +63,8 @@ class Board(Freshness, frozen=True, kw_only=True):
         answered_by: The name of the answering node.
         cluster, upgrade, why, headline, concerns, warnings: The new content of this part of the
             page, or null if it is unchanged.
+        excluded, slots: The same as in the list of members, or null if they are unchanged. The
+            holder of a slot is named in the words of the command line.
         members: New and changed members, without the time of their last contact.
         gone: The names of former members.
     """
@@ -75,5 +77,7 @@ class Board(Freshness, frozen=True, kw_only=True):
     headline: Headline | None = None
     concerns: tuple[Concern, ...] | None = None
     warnings: tuple[Finding, ...] | None = None
+    excluded: tuple[ExcludedMember, ...] | None = None
+    slots: tuple[Slot, ...] | None = None
     members: tuple[Member, ...] = ()
     gone: tuple[str, ...] = ()

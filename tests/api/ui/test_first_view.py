@@ -76,7 +76,7 @@ def test_typing_goes_on_while_parts_come_and_go_and_stays_in_its_view(open_page,
 
 def test_it_shows_versions_progress_and_tiles_without_scrolling(open_page, reports):
     with serving(Replay(halfway(reports))) as (url, _):
-        page = open_page(f"{url}/ui", viewport={"width": 1280, "height": 720})
+        page = open_page(f"{url}/ui#token=secret", viewport={"width": 1280, "height": 720})
         tiles = page.wait_for_selector(".cells").bounding_box()
         assert tiles["y"] + tiles["height"] < 720
         versions = page.locator(".versions dd:not(.note)").all_inner_texts()

@@ -5,28 +5,44 @@ import threading
 import urllib.request
 from concurrent.futures import Future
 from contextlib import contextmanager
-from urllib.parse import unquote
+from random import Random
+from urllib.parse import quote, unquote
 from xml.etree import ElementTree as ET
 
 import pytest
 from aiohttp import ClientSession, web
-from fake_node import HOLD, MEMBERS, NOW_MS, RECORD, FakeNode, serving
+from fake_node import HOLD, MEMBERS, NOW_MS, OLDER, RECORD, FakeNode, serving
 
 from peerupgrade.api.rollout_picture import COLOURS
 from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.api.ui import asset
 from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.membership.health import Supervision
+from peerupgrade.core.messages.effects import PersistedState
+from peerupgrade.core.messages.inputs import InstalledChanged, ProgramState, Start
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.model.member import JobRun, JobState, ProcessReport
 from peerupgrade.core.model.record import Bake
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.model.ways import exclude
+from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.core.rollout.bake_end import EndBake
-from peerupgrade.core.rollout.commands import AbortRollout
+from peerupgrade.core.rollout.commands import (
+    AbortRollout,
+    ForRollout,
+    PauseRollout,
+    RetryNode,
+    SkipNode,
+)
+from peerupgrade.core.rollout.named_rollout import NamedRollout
 from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from tests.cli.test_older_agents import busy
 from tests.cli.test_rollout import FAILED, ROLLOUT, TURN, knows
 from tests.support.values import replace
 
 VIEWS = ("now", "rollout", "raises", "data", "history")
+HELD = "The acting version is held at 1.0 by ann@desk."
 
 BROKEN_WORDS = """() => {
   const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), broken = [];
@@ -104,7 +120,7 @@ def test_everybody_can_use_every_view(open_page, node, url, scheme, width):
 
     busy(node)
     size = {"width": width, "height": 900}
-    page = open_page(f"{url}/ui", color_scheme=scheme, viewport=size, bypass_csp=True)
+    page = open_page(f"{url}/ui#token=secret", color_scheme=scheme, viewport=size, bypass_csp=True)
     for view in VIEWS:  # in one window, because each one takes a second to open
         page.goto(f"{url}/ui#{view}")
         page.reload()  # nothing of the previous view is left
@@ -137,8 +153,8 @@ def test_containers_get_no_rollout_and_their_bake_time_can_be_ended(open_page, n
     page.fill("[name=by]", "ann")
     page.fill("[name=reason]", "fine")
     page.click("dialog button.main")
-    page.wait_for_selector("text=End the bake time: done")
-    assert node.asked == [EndBake("ann", "fine")]
+    page.wait_for_selector("text=The bake time is over")
+    assert node.asked == [ForRollout(NamedRollout("", "ended"), EndBake("ann", "fine"))]
     assert "Start a rollout" not in text(page)
     page.click("nav >> text=Rollout")
     page.wait_for_selector("text=by their platform")
@@ -193,7 +209,7 @@ def test_pictures_fit_on_a_phone_and_stay_legible(open_page, node, url, view, pi
     assert box["width"] / width > 0.9  # texts of 14 pixels are not made smaller
 
 
-def test_an_action_asks_for_a_reason_and_shows_its_entry(open_page, node, url):
+def test_an_action_asks_for_a_reason_and_reports_its_own_result(open_page, node, url):
     page = open_page(f"{url}/ui#token=secret")
     page.click("text=Hold the acting version")
     page.keyboard.type("ann")  # the first field has the focus
@@ -201,61 +217,184 @@ def test_an_action_asks_for_a_reason_and_shows_its_entry(open_page, node, url):
     assert node.asked == [], "the reason is missing"
     page.fill("[name=reason]", "closing")
     page.keyboard.press("Enter")
-    page.wait_for_selector("#done >> text=History: raised, by n1, revision 7")
+    # The newest entry of the history is somebody else's.
+    assert page.wait_for_selector("#done:not(:empty)").inner_text() == HELD
     assert node.asked == [SetHold("ann", "closing", 0)]
     assert "secret" not in page.url
 
 
-def test_without_the_token_it_says_how_to_get_it(open_page, node, url):
-    page = open_page(f"{url}/ui")
-    page.click("text=Hold the acting version")
-    page.fill("[name=by]", "ann")
-    page.fill("[name=reason]", "closing")
-    page.keyboard.press("Enter")
-    page.wait_for_selector("dialog >> text=peerupgrade ui")
-    assert node.asked == []
+def submit(page, **fields):
+    for name, value in {"by": "ann", "reason": "closing", **fields}.items():
+        page.fill(f"dialog [name={name}]", value)
+    page.click("dialog button.main")
 
 
-def test_the_form_survives_the_question_for_the_token(open_page, node, url):
-    page = open_page(f"{url}/ui")
+@pytest.mark.parametrize(
+    ("token", "expected"),
+    [
+        ("", set()),
+        ("wrong", set()),
+        ("reading", set()),
+        ("operating", {"Hold", "Pause", "Abort", "Roll", "Skip", "Retry", "Release"}),
+        ("secret", {"Hold", "Pause", "Abort", "Roll", "Skip", "Retry", "Release", "Exclude"}),
+    ],
+)
+def test_nobody_sees_buttons_that_their_token_does_not_allow(open_page, node, token, expected):
+    knows(node, hold=HOLD)
+    lost = replace(OLDER, ways=(exclude("n2"),))
+    node.the_report = replace(node.the_report, blockers=(*node.the_report.blockers, lost))
+    others = [Token(b"reading", Scope.READ, "wall"), Token(b"operating", Scope.OPERATE, "ci")]
+    with serving(node, others=others) as (url, _):
+        page, found = open_page(f"{url}/ui#token={token}"), set()
+        for view in ("Now", "Rollout"):
+            page.click(f"nav >> text={view}")
+            page.wait_for_selector(f"h1:text-is('{view}')")
+            found |= {text.split()[0] for text in page.locator("main button").all_inner_texts()}
+        assert found - {"Save"} == expected
+        assert page.is_visible("header >> text=Read only") == (not expected)
+        page.context.close()
+
+
+@pytest.mark.parametrize("token", ["a+b/c=&d#e", "schl\u00fcssel-\u6f22"])
+def test_the_token_can_be_entered_as_the_address_that_has_it(open_page, node, token):
+    with serving(node, token=token) as (url, _):
+        page = open_page(f"{url}/ui")
+        address = f"http://127.0.0.1:1/ui#token={quote(token, safe='')}"
+        for given, shown in (("wrong", "This token allows no changes"), (address, "Start a roll")):
+            page.click("header >> text=Enter a token")
+            page.fill("[name=token]", given)
+            page.keyboard.press("Enter")
+            page.wait_for_selector(f"text={shown}")
+        page.click("text=Hold the acting version")
+        submit(page)
+        page.wait_for_selector(f"#done >> text={HELD}")
+        page.context.close()
+
+
+def test_the_form_survives_the_question_for_a_new_token(open_page, node, url):
+    page = open_page(f"{url}/ui#token=secret")
     page.click("text=Hold the acting version")
-    page.fill("[name=by]", "ann")
-    page.fill("[name=reason]", "closing")
-    page.keyboard.press("Enter")
-    page.fill("[name=token]", "wrong")
-    page.keyboard.press("Enter")
+    page.evaluate("sessionStorage.setItem('token', 'the node has replaced it')")
+    submit(page)
     page.wait_for_selector("dialog >> text=the token is wrong")
     page.fill("[name=token]", "secret")
     page.keyboard.press("Enter")
-    page.wait_for_selector("#done >> text=Hold the acting version: done")
+    page.wait_for_selector(f"#done >> text={HELD}")
     assert node.asked == [SetHold("ann", "closing", 0)]
 
 
-def test_a_token_that_may_only_read_is_told_so(open_page, node):
-    with serving(node, others=[Token(b"reading", Scope.READ, "wall")]) as (url, _):
-        page = open_page(f"{url}/ui")
-        page.click("text=Hold the acting version")
-        for fields in ({"by": "ann", "reason": "closing"}, {"token": "reading"}):
-            for name, value in fields.items():
-                page.fill(f"[name={name}]", value)
-            page.keyboard.press("Enter")
-        page.wait_for_selector("dialog >> text=the token wall may not do this")
-        page.context.close()
-    assert node.asked == []
+@pytest.mark.parametrize(
+    ("button", "command"),
+    [
+        ("Pause the rollout", PauseRollout("ann", "closing")),
+        ("Abort the rollout", AbortRollout("ann", "closing")),
+        ("Retry the failed step: n2", RetryNode("n2", "ann", "closing")),
+        ("Skip the node: n2", SkipNode("n2", "ann", "closing")),
+    ],
+)
+def test_a_dialog_keeps_the_rollout_for_which_it_was_opened(open_page, node, url, button, command):
+    knows(node)
+    page = open_page(f"{url}/ui#token=secret")
+    page.click(f"text={button}")
+    knows(node, replace(ROLLOUT, id="4.30", version=parse_version("3.0")))
+    page.wait_for_selector(".progress >> text=Upgrade to 3.0")
+    assert "Upgrade to 2.0, started by ann@desk" in page.inner_text("dialog")
+    submit(page)
+    page.wait_for_selector("#done:not(:empty)")
+    assert node.asked == [ForRollout(NamedRollout(ROLLOUT.id, "running"), command)]
+
+
+def test_a_failure_among_several_nodes_is_reported_and_repeats_nothing(open_page, node, url):
+    failed_everywhere(node, 2)
+    page = open_page(f"{url}/ui#token=secret")
+    page.click("text=Skip n2 and n3")
+    members = node.the_report.snapshot.members
+    node.knows(members={name: one for name, one in members.items() if name != "n3"})
+    submit(page)
+    page.wait_for_selector("dialog .error >> text=goes on without n2. For n3, it failed")
+    node.knows(members=members)
+    page.click("dialog button.main")
+    page.wait_for_selector("#done >> text=goes on without n2 and n3.")
+    assert [one.command.node for one in node.asked] == ["n2", "n3", "n3"]
+
+
+def test_it_shows_everybody_whom_members_lists(open_page, node, url):
+    page = open_page(f"{url}/ui")
+    page.wait_for_selector("text=n3 was excluded 1 min")
+    assert "by ann@desk: disk broken" in text(page)
+    assert "n4 west 2.0 - not registered" in text(page)
+    assert "n2 may be taken down by bob@desk" in text(page)
+    node.knows(slots={})
+    page.wait_for_selector("text=may be taken down", state="detached")
+
+
+def test_a_release_is_not_blamed_for_the_restarts_of_its_predecessor(open_page, node, url):
+    core = NodeCore(
+        NodeConfig("n1", MEMBERS["n2"].installed, RECORD.lowest),
+        MastershipConfig(),
+        PersistedState("t", record=RECORD),
+        Random(1),
+        supervision=Supervision(),
+    )
+    core.handle(0.0, Start())
+    for at_s in range(9):
+        if at_s == 7:
+            core.handle(at_s * 20.0, InstalledChanged(MEMBERS["n1"].installed, RECORD.lowest))
+        core.prober.program_changed(at_s * 20.0, ProgramState.EXITED, "exited with status 1")
+    node.knows(members={**MEMBERS, "n1": replace(MEMBERS["n1"], health=core.membership.health)})
+    page = open_page(f"{url}/ui")
+    assert "restarted 2 times" in page.inner_text("#banner") + text(page)
+    assert "restarts: 2" in page.inner_text(".details")
+
+
+@pytest.mark.parametrize("width", [1280, 360])
+def test_a_long_reason_does_not_widen_the_page(open_page, node, url, width):
+    long = "x" * 480
+    hold = replace(HOLD, by=long, reason=long)
+    knows(node, replace(ROLLOUT, by=long, pause=hold, cause=long), hold=hold, pause=hold)
+    gone = replace(node.the_report.snapshot.excluded["n3"], reason=long)
+    node.knows(excluded={"n3": gone})
+    node.entries = [{**node.entries[0], "by": long, "inputs": long}]
+    page = open_page(f"{url}/ui#token=secret", viewport={"width": width, "height": 800})
+    for view in reversed(VIEWS):
+        page.click(f"nav >> text={view}")
+        page.wait_for_selector(f"main:has(h1:has-text('{view}')):not(:has-text('Loading'))")
+        assert page.evaluate("document.documentElement.scrollWidth") <= width, view
+    page.click("text=Release the hold of")
+    assert page.eval_on_selector("dialog", "one => one.scrollWidth <= one.clientWidth")
+    page.goto(f"{url}/ui/plain")
+    assert page.evaluate("document.documentElement.scrollWidth") <= width
+
+
+@pytest.mark.parametrize(("path", "title"), [("ui/", "Now"), ("guide/", "The peerupgrade guide")])
+def test_a_final_slash_is_no_error(open_page, url, path, title):
+    open_page(f"{url}/{path}").wait_for_selector(f"h1:text-is('{title}')")
+
+
+def test_only_a_web_address_of_another_node_becomes_a_link(open_page, node):
+    addresses = {"n2": "javascript:alert(1)", "n5": "https://n5.example:8008"}
+    others = {name: replace(MEMBERS["n2"], id=name, address=at) for name, at in addresses.items()}
+    node.knows(members={"n1": MEMBERS["n1"], **others})
+    with serving(node) as (url, _):
+        page = open_page(f"{url}/ui#token=secret")
+        page.wait_for_selector("#headline")
+    assert page.wait_for_selector("#others").inner_text().endswith(": n2, n5.")
+    links = page.eval_on_selector_all("#others a", "all => all.map(a => a.href)")
+    assert links == ["https://n5.example:8008/ui"]
 
 
 @pytest.mark.parametrize("path", ["/", "/upgrades/"])
 def test_it_works_behind_a_proxy_that_keeps_the_host(open_page, node, url, path):
     with proxy(url, path, keeps_host=True) as address:
         page = open_page(address)
-        page.wait_for_selector("dialog >> text=give the node's token")
+        page.wait_for_selector("dialog >> text=not for this machine")
         page.fill("[name=token]", "secret")
         page.keyboard.press("Enter")
         page.click("text=Hold the acting version")
         page.fill("[name=by]", "ann")
         page.fill("[name=reason]", "closing")
         page.keyboard.press("Enter")
-        page.wait_for_selector("#done >> text=done")
+        page.wait_for_selector(f"#done >> text={HELD}")
         page.context.close()
     assert node.asked == [SetHold("ann", "closing", 0)]
 
@@ -288,7 +427,7 @@ def failed_everywhere(node, count):
 
 def test_it_says_first_that_somebody_is_needed(open_page, node, url):
     node.the_report = replace(node.the_report, blockers=())
-    page = open_page(f"{url}/ui")
+    page = open_page(f"{url}/ui#token=secret")
     page.wait_for_selector("#headline.well >> text=All is well")
     assert page.title() == "web - peerupgrade"
     failed_everywhere(node, 40)
@@ -311,14 +450,14 @@ def test_roll_back_is_one_step_away(open_page, node, scope):
         page.click("button:has-text('Roll back')")
         page.fill("[name=by]", "ann")
         page.fill("[name=reason]", "broken")
-        page.keyboard.press("Enter")
-        page.wait_for_selector("#done >> text=done")
+        page.click("dialog button.main")
+        page.wait_for_selector("#done:not(:empty)")
         page.context.close()
     (asked,) = node.asked
     if scope is Scope.ADMIN:
         assert (type(asked), str(asked.version)) == (StartDowngrade, "1.0")
     else:
-        assert asked == AbortRollout(asked.by, "broken", rollback=True)
+        assert asked.command == AbortRollout("ann (ann)", "broken", rollback=True)
 
 
 def test_without_scripts_there_is_a_plain_status(open_page, url):
