@@ -56,6 +56,7 @@ UPGRADED = at(UNDRAIN, ENDED)
         (lambda: node(UPGRADED, GO_BACK, "2.0"), "Rolling this node back from 2.0 to 1.0."),
         (lambda: node(None, RESTARTS), "Running the task 'restart' on this node."),
         (lambda: node(at(RETURN), ROLLED_BACK, "2.0"), "Rolling this node back from 2.0 to 1.0."),
+        (lambda: node(partial(INSTALL, FAILED), ROLLED_BACK), "Rolling this node back to 1.0."),
         (lambda: lagging(None), "This node has missed a rollout. Upgrading it from 1.0 to 2.0."),
     ],
 )

@@ -112,6 +112,15 @@ class TurnProgress(Struct, frozen=True):
         return TurnKind.of(self.task)
 
     @property
+    def change_text(self) -> str:
+        """The versions of the turn for a message: "from 1.0 to 2.0", or only "to 2.0".
+
+        A node whose installation has failed still reports the release to which it returns.
+        """
+        is_same = self.before.is_same_build(self.version)
+        return f"to {self.version}" if is_same else f"from {self.before} to {self.version}"
+
+    @property
     def is_out_of_service(self) -> bool:
         """True during the steps of a node upgrade in which the member must not serve (R26)."""
         between = (TurnStep.LEAVE, TurnStep.INSTALL, TurnStep.RESTART, TurnStep.VERIFY)

@@ -244,7 +244,7 @@ def _turn_event(progress: TurnProgress) -> Emit:
     if progress.kind.keeps_version:
         task = progress.task
         return Emit(EventName.TURN, task, f"Running the task {task!r} on this node.")
-    change = f"from {progress.before} to {progress.version}"
+    change = progress.change_text
     if progress.catches_up:
         return Emit(
             EventName.TURN, change, f"This node has missed a rollout. Upgrading it {change}."
@@ -255,5 +255,5 @@ def _turn_event(progress: TurnProgress) -> Emit:
 
 def _reversal_event(progress: TurnProgress) -> Emit:
     """Return the log event for a node that starts to roll back in the middle of its turn."""
-    back = f"back from {progress.before} to {progress.version}"
+    back = f"back {progress.change_text}"
     return Emit(EventName.TURN, back, f"Rolling this node {back}.")
