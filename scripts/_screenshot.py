@@ -17,7 +17,7 @@ with serving(Replay(halfway(record_rollout(5)))) as (url, _), sync_playwright() 
     # Grey edges of letters need fewer colours, and so fewer bytes.
     browser = playwright.chromium.launch(executable_path=chromium, args=["--disable-lcd-text"])
     page = browser.new_page(viewport={"width": WIDTH, "height": 900})
-    page.goto(f"{url}/ui")
+    page.goto(f"{url}/ui#token=secret")  # a reader sees no buttons
     nodes = page.wait_for_selector("section.nodes").bounding_box()
     clip = {"x": 0, "y": 0, "width": WIDTH, "height": nodes["y"] + nodes["height"] + MARGIN}
     taken = Image.open(BytesIO(page.screenshot(clip=clip))).convert("RGB")
