@@ -35,6 +35,8 @@ def schema_of(words: str) -> dict[str, object]:
     known = {name: listed for name, listed in commands.items() if listed.responds or listed.prints}
     scenarios = "loadtest.results:ScenarioResults"
     known["load-test scenario"] = replace(known["load-test"], prints=scenarios)
+    deploys = "api.structs.deploys:Deploys"
+    known["history deploys"] = replace(known["history"], responds="", prints=deploys)
     if words not in known:
         raise NotFoundError(
             f"there is no schema for {words!r}", hint=f"available: {', '.join(sorted(known))}"
