@@ -16,9 +16,8 @@ from typing import Any, TypeVar
 
 from msgspec.structs import asdict, replace
 
-from peerupgrade.api.assessing import as_findings, assess_answers
-from peerupgrade.api.node_view import ClusterReport, NodeView
-from peerupgrade.api.overview import read_remarks, why_of
+from peerupgrade.api.node_view import NodeView
+from peerupgrade.api.overview import as_findings, explained, read_remarks
 from peerupgrade.api.responses import (
     cluster_response,
     freshness,
@@ -28,9 +27,11 @@ from peerupgrade.api.responses import (
 )
 from peerupgrade.api.screen_words import shown_author
 from peerupgrade.api.structs.base import Freshness
-from peerupgrade.api.structs.board import Board, Concern, Headline
+from peerupgrade.api.structs.board import Board, Headline
 from peerupgrade.api.structs.members import ExcludedMember, Member, Slot
-from peerupgrade.api.structs.status import Why
+from peerupgrade.api.structs.status import Concern, Why
+from peerupgrade.core.assessment.report import ClusterReport
+from peerupgrade.core.assessment.values import State, Verdict
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.model.record import ClusterRecord
 
@@ -41,6 +42,7 @@ _REMARKS_EVERY = 15  # reports; the warnings that need further requests to the s
 
 _PARTS = ("cluster", "upgrade", "why", "headline", "concerns", "warnings", "excluded", "slots")
 _Part = TypeVar("_Part", bound=Freshness)
+_TONES = {State.WELL: "well", State.ACTION_NEEDED: "urgent", State.UNKNOWN: "unknown"}
 _TIMELESS = {"now": None, "now_ms": None, "as_of": None, "as_of_ms": None}
 
 
@@ -131,8 +133,8 @@ class _Latest:
         before, known = self.board, self._members
         self._members = dict(self._convert(report, newest_record(report, status), gossip))
         members = [member for _, member in self._members.values()]
-        upgrade, why = upgrade_response(report, gossip), why_of(view, report, remarks, members)
-        assessment = assess_answers(upgrade, members, why)
+        upgrade = upgrade_response(report, gossip)
+        why, assessment = explained(view, report, remarks)
         excluded = report.snapshot.excluded if report.snapshot is not None else {}
         slots = report.snapshot.slots if report.snapshot is not None else {}
         self.board = Board(
@@ -142,7 +144,7 @@ class _Latest:
             cluster=_timeless(cluster_response(report, status, gossip, members)),
             upgrade=_timeless(upgrade),
             why=_timeless(why),
-            headline=Headline.of(assessment.verdict),
+            headline=_headline(assessment.verdict),
             concerns=tuple(map(Concern.of, assessment.concerns)),
             warnings=as_findings(assessment.warnings),
             excluded=tuple(ExcludedMember.of(excluded[n], name=n) for n in sorted(excluded)),
@@ -190,6 +192,11 @@ class _Latest:
                 response = member_response(name, report, record, gossip)
                 known = facts, replace(response, last_contact_s=None, rtt_ms=None)
             yield name, known
+
+
+def _headline(verdict: Verdict) -> Headline:
+    tone = _TONES.get(verdict.state, "busy")
+    return Headline.of(verdict, state=tone, verdict=verdict.state, shown_text=verdict.text)
 
 
 def _timeless(part: _Part) -> _Part:

@@ -46,6 +46,7 @@ class Endpoint(Generic[P, Q, R]):
         scope: The level of access that a caller's token needs.
         media_type: The media type of the response.
         is_slow: Whether a request may take minutes. It is then cancelled when the node stops.
+        is_order: Whether a request may change something.
     """
 
     name: str
@@ -53,6 +54,7 @@ class Endpoint(Generic[P, Q, R]):
     scope = Scope.READ
     media_type = JSON
     is_slow = False
+    is_order = False
 
     def __init__(
         self,
@@ -130,6 +132,14 @@ class Post(Call[P, Q, R]):
 
     method = "POST"
     scope = Scope.OPERATE
+    is_order = True
+
+
+class Trial(Post[P, Q, R]):
+    """An endpoint that takes a JSON body and may take long, but changes nothing, such as a plan."""
+
+    is_order = False
+    is_slow = True
 
 
 class Stream(Endpoint[P, Q, R]):

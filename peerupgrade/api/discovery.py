@@ -51,6 +51,8 @@ class Running:
     namespace: str = field(default="", repr=False, compare=False)
     # Its store without credentials; "" if it starts its own.
     store: str = field(default="", repr=False, compare=False)
+    # Whether its responses have a verdict, which those of 0.6.0 lack.
+    assesses: bool = field(default=False, repr=False, compare=False)
 
 
 def publish(
@@ -76,9 +78,9 @@ def publish(
         return None  # the cluster decides which of the two keeps the name
     if certificate:
         certificate = str(Path(certificate).absolute())
-    pid = os.getpid()
+    pid, namespace = os.getpid(), network_namespace()
     running = Running(
-        cluster, name, url, pid, token, certificate, _started(pid), network_namespace(), store
+        cluster, name, url, pid, token, certificate, _started(pid), namespace, store, assesses=True
     )
     return write_private_file(file, msgspec.json.encode(running).decode())
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from peerupgrade.api.declare import HTML, Endpoint, Get, Page, Post, Stream
+from peerupgrade.api.declare import HTML, Endpoint, Get, Page, Post, Stream, Trial
 from peerupgrade.api.structs import conversion, requests, status
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
@@ -16,6 +16,8 @@ from peerupgrade.api.structs.members import Members, Topology
 from peerupgrade.api.structs.upgrade import (
     Deployment,
     DowngradePlan,
+    GoingBack,
+    RollbackPlan,
     Timeline,
     Upgrade,
     UpgradePlan,
@@ -226,12 +228,11 @@ class DataOperations:
         "Retry, skip or delete records that could not be converted.",
         scope=Scope.ADMIN,
     )
-    rehearse_part = Post(
+    rehearse_part = Trial(
         "/v1/data/rehearse",
         requests.RehearsePart,
         conversion.RehearsalPart,
         "Convert the next records of a collection, without writing.",
-        is_slow=True,
     )
     skip_migration = Post(
         "/v1/data/skip-migration",
@@ -278,19 +279,17 @@ class UpgradeOperations:
         "Draw the timeline of the latest rollout.",
         media_type="image/svg+xml",
     )
-    rehearse_upgrade = Post(
+    rehearse_upgrade = Trial(
         "/v1/upgrade/rehearse",
         requests.Rehearse,
         conversion.Rehearsal,
         "Convert a sample of the shared data, without writing.",
-        is_slow=True,
     )
-    plan_upgrade = Post(
+    plan_upgrade = Trial(
         "/v1/upgrade/plan",
         requests.PlanUpgrade,
         UpgradePlan,
         "Plan an upgrade without starting it.",
-        is_slow=True,
     )
     start_upgrade = Post("/v1/upgrade/start", requests.StartUpgrade, Upgrade, "Start a rollout.")
     start_task = Post(
@@ -321,17 +320,25 @@ class UpgradeOperations:
         Upgrade,
         "Abort the rollout, with or without rollback.",
     )
-    plan_downgrade = Post(
+    plan_rollback = Trial(
+        "/v1/rollback/plan",
+        requests.PlanRollback,
+        RollbackPlan,
+        "Check what a rollback would do, and what forbids it.",
+    )
+    rollback = Post(
+        "/v1/rollback", requests.StartRollback, GoingBack, "Return to an older release."
+    )
+    plan_downgrade = Trial(
         "/v1/downgrade/plan",
         requests.PlanDowngrade,
         DowngradePlan,
         "Check whether the cluster can return to an older version.",
-        is_slow=True,
     )
     start_downgrade = Post(
         "/v1/downgrade/start",
         requests.StartDowngrade,
-        status.ClusterRecord,
+        GoingBack,
         "Lower the acting version, and install that version if this is wanted.",
         scope=Scope.ADMIN,
     )

@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Sequence
+from contextvars import ContextVar
 from urllib.parse import urlsplit
 
 from aiohttp import web
@@ -34,6 +35,7 @@ from peerupgrade.settings import is_loopback
 _log = logging.getLogger(__name__)
 
 _REQUESTS_PER_S, _REQUESTS_BURST = 50, 500  # the limit for each client on another machine
+_TOKEN = ContextVar[Token]("token")  # for an order whose scope depends on the cluster's state
 
 
 class HttpError(Exception):
@@ -76,13 +78,24 @@ class Guard:
                 return None
             raise _no_token(request, self._tokens)
         self._limits.add_known(request.remote or "", time.monotonic())
-        if not token.scope.includes(scope):
-            raise HttpError(
-                403,
-                f"the token {token.name} may not do this",
-                f"use a token with the scope {scope.name.lower()}",
-            )
+        _TOKEN.set(token)
+        require_scope(scope)
         return token
+
+
+def has_scope(scope: Scope) -> bool:
+    """True if the token of the request that is being answered may use `scope`."""
+    return _TOKEN.get().scope.includes(scope)
+
+
+def require_scope(scope: Scope) -> None:
+    """Raise `HttpError` unless the token of the request that is being answered may use `scope`."""
+    if not has_scope(scope):
+        raise HttpError(
+            403,
+            f"the token {_TOKEN.get().name} may not do this",
+            f"use a token with the scope {scope.name.lower()}",
+        )
 
 
 def _check_host(request: web.Request) -> None:

@@ -21,9 +21,10 @@ from prometheus_client.exposition import generate_latest
 from prometheus_client.metrics_core import Metric
 
 from peerupgrade.adapters.ports import Traffic
-from peerupgrade.api.node_view import ClusterReport, NodeView
+from peerupgrade.api.node_view import NodeView
 from peerupgrade.base.telemetry.measurements import Durations, Measurements
 from peerupgrade.base.wording.described import Described
+from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.messages.packets import Condition

@@ -5,20 +5,19 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Protocol
 
 from peerupgrade.adapters.ports import Traffic
 from peerupgrade.api.node_output import NodeEvent, OutputLine
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
+from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.data.open_jobs import OpenJobs
 from peerupgrade.core.data.rehearsal import Part, Rehearsal
-from peerupgrade.core.explain.master_jobs import JobStatus, job_statuses
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView
-from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
+from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.messages.replies import Reply, Resolved
 from peerupgrade.core.messages.requests import OperatorRequest, Resolve
 from peerupgrade.core.model.collections import Parked
@@ -30,43 +29,8 @@ from peerupgrade.core.model.stored import Stored
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.back_conversions import PlannedBackConversion
 from peerupgrade.core.raising.migration_orders import MigrationOrder
-from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.commands import OperatorCommand
 from peerupgrade.errors import ConfigError
-
-
-@dataclass(frozen=True, slots=True)
-class ClusterReport:
-    """State of the cluster as one node knows it.
-
-    Attributes:
-        blockers: The reasons why the upgrade has not finished; empty if it has.
-        live: Whether the store answered. If not, the report shows the last known state, from the
-            time `as_of_ms`.
-        as_of_ms: The Unix time of the reported state.
-        note: Why the report is not live, or what is wrong with the store; otherwise empty.
-        snapshot: The contents of the store, or None if it has never answered.
-        now_ms: The time on the store's clock, estimated while the store does not answer.
-        liveness: Which members are alive.
-        has_outdated_members: Whether the store has not answered since before the latest upgrade
-            or turn that the node knows of. The members of `snapshot` then do not fit its record.
-    """
-
-    blockers: tuple[Blocker, ...]
-    live: bool
-    as_of_ms: int
-    note: str
-    snapshot: Snapshot | None
-    now_ms: int
-    liveness: Liveness = ALL_ALIVE
-    has_outdated_members: bool = False
-
-    @property
-    def jobs(self) -> list[JobStatus]:
-        """The master jobs of the members."""
-        if self.snapshot is None:
-            return []
-        return job_statuses(self.snapshot, self.liveness, is_live=self.live)
 
 
 class DataView(Protocol):

@@ -1,29 +1,38 @@
-"""Gathers all that a node knows about its cluster, for the responses that assess it."""
+"""Makes the responses that assess a cluster, each from one report."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from peerupgrade.api import responses
-from peerupgrade.api.assessing import as_findings, assess_answers, seen_members
-from peerupgrade.api.node_view import ClusterReport, NodeView
-from peerupgrade.api.structs.members import Member
-from peerupgrade.api.structs.status import Finding, Why
-from peerupgrade.core.assessment.assess import Assessment
-from peerupgrade.core.assessment.unchecked import unchecked_of
+from peerupgrade.api.node_view import NodeView
+from peerupgrade.api.structs import status
+from peerupgrade.api.structs.status import Cluster, Finding, Why
+from peerupgrade.api.structs.upgrade import Upgrade
+from peerupgrade.base.wording.sentences import counted
+from peerupgrade.core.assessment.assess import assess
+from peerupgrade.core.assessment.facts import facts_of
+from peerupgrade.core.assessment.report import ClusterReport
+from peerupgrade.core.assessment.unchecked import probe_notes
+from peerupgrade.core.assessment.values import NOTIFICATIONS, Assessment, Note, State
 from peerupgrade.core.data.open_jobs import possible_backlogs
 from peerupgrade.core.data.put_back import put_back_warnings
 from peerupgrade.core.explain.gossip_faults import gossip_faults
 from peerupgrade.core.reasons.migration_reasons import missed_warning
 
+_Assessed = TypeVar("_Assessed", Cluster, Upgrade, Why)
+
 
 async def read_remarks(view: NodeView, report: ClusterReport) -> Why:
     """Read the warnings that take further requests to the store."""
+    if not report.live:  # each request would wait for the store again
+        return Why()
     missed = await view.missed_migrations(report)
     warnings = [Finding("warning", *missed_warning(migration)) for migration in missed]
-    if report.live and report.snapshot is not None and possible_backlogs(report.snapshot):
+    if report.snapshot is not None and possible_backlogs(report.snapshot):
         jobs = await view.shared_data.endangered_jobs(report.snapshot, report.liveness)
         warnings += [Finding("warning", "jobs", one.evidence, one.remedy) for one in jobs]
     return Why(
@@ -31,29 +40,60 @@ async def read_remarks(view: NodeView, report: ClusterReport) -> Why:
     )
 
 
-def why_of(view: NodeView, report: ClusterReport, remarks: Why, members: Iterable[Member]) -> Why:
-    """Build the whole response of `/v1/why`, with the result of `read_remarks`."""
+def explained(view: NodeView, report: ClusterReport, remarks: Why) -> tuple[Why, Assessment]:
+    """Return the blockers and warnings, with the result of `read_remarks`, and their assessment."""
     warnings = (*remarks.warnings, *_put_back_findings(report), *_gossip_findings(view, report))
     why = responses.why_response(report, remarks.refused_notifications, warnings)
-    return replace(why, unchecked=unchecked_in(report, members))
-
-
-def members_in(view: NodeView, report: ClusterReport) -> list[Member]:
-    """Return the members as `/v1/members` lists them."""
-    record = responses.newest_record(report, view.status())
-    return responses.member_list(report, record, view.gossip())
-
-
-def unchecked_in(report: ClusterReport, members: Iterable[Member]) -> tuple[Finding, ...]:
-    """Return the field `unchecked` of a response."""
-    return as_findings(unchecked_of(seen_members(members))) if report.live else ()
+    assessment = assess(report, view.gossip(), findings_in(why))
+    return replace(why, unchecked=as_findings(assessment.unchecked)), assessment
 
 
 async def read_assessment(view: NodeView, report: ClusterReport) -> Assessment:
-    """Assess the cluster as a command would that asks this node."""
-    members = members_in(view, report)
-    why = why_of(view, report, await read_remarks(view, report), members)
-    return assess_answers(responses.upgrade_response(report, view.gossip()), members, why)
+    """Assess the cluster in the state of a report."""
+    return explained(view, report, await read_remarks(view, report))[1]
+
+
+def with_assessment(response: _Assessed, assessment: Assessment) -> _Assessed:
+    """Return a response with the assessment of the report from which it was made."""
+    unchecked = as_findings(assessment.unchecked)
+    return replace(response, unchecked=unchecked, assessment=status.Assessment.of(assessment))
+
+
+def findings_in(why: Why) -> list[Note]:
+    """Return the warnings of a node, and one for the notifications that it could not send."""
+    notes = [Note(one.subject, one.text, one.hint) for one in why.warnings]
+    if refused := why.refused_notifications:
+        text = f"{counted(len(refused), 'notification')} could not be sent: {refused[-1]}"
+        hint = "correct the receiver, then test it: peerupgrade notify"
+        notes.append(Note(NOTIFICATIONS, text, hint))
+    return notes
+
+
+def as_findings(notes: Iterable[Note], level: str = "warning") -> tuple[Finding, ...]:
+    """Convert notes of the assessment to findings."""
+    return tuple(Finding(level, note.subject, note.text, note.hint) for note in notes)
+
+
+async def doctor_findings(
+    view: NodeView, report: ClusterReport, known: Collection[Finding]
+) -> tuple[Finding, ...]:
+    """Return the `known` findings of `doctor`, and after them those about the members.
+
+    None of the latter is an error, because that would change the exit code of the command.
+    """
+    assessment, members = await read_assessment(view, report), facts_of(report).current_members
+    verdict = assessment.verdict
+    summary = Finding("ok", "cluster", verdict.text)
+    if verdict.state is not State.WELL:
+        summary = Finding("warning", "cluster", verdict.brief, "see peerupgrade why")
+    told = {finding.text for finding in known}
+    return (
+        *known,
+        summary,
+        *as_findings(one for one in assessment.problems if one.text not in told),
+        *as_findings(probe_notes(members, are_healthy=True), "ok"),
+        *as_findings((*probe_notes(members, are_healthy=False), *assessment.unchecked)),
+    )
 
 
 def _put_back_findings(report: ClusterReport) -> list[Finding]:

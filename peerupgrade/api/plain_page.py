@@ -8,8 +8,8 @@ from html import escape
 
 from peerupgrade.api.structs.members import Members
 from peerupgrade.api.structs.status import Cluster
-from peerupgrade.core.assessment.assess import Assessment
 from peerupgrade.core.assessment.member_states import shown_state
+from peerupgrade.core.assessment.values import Assessment
 from peerupgrade.guide.html import make_document
 
 # A cell is at least as wide as its longest word, whatever the style sheet says.
@@ -45,7 +45,7 @@ def plain_page(cluster: Cluster, members: Members, assessment: Assessment) -> st
     paragraphs = "".join(f"<p>{escape(text)}</p>\n" for text in (cluster.note, *notes))
     return make_document(
         "Status",
-        f"<h1>Status</h1>\n<p><strong>{escape(assessment.verdict.shown_text)}</strong></p>\n"
+        f"<h1>Status</h1>\n<p><strong>{escape(assessment.verdict.text)}</strong></p>\n"
         f"{paragraphs}{_table(('', ''), facts)}\n<h2>What it waits for</h2>\n"
         f"{_table(('about', 'what is the case', 'what to do'), waits)}\n<h2>Nodes</h2>\n"
         f"{_table(('node', 'zone', 'installed', 'operates at', 'state'), rows)}",

@@ -13,18 +13,18 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from peerupgrade.adapters import ports
-from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.screen_words import shown_author
 from peerupgrade.api.structs import conversion, members, status, upgrade
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.structs.strategy import options_of
+from peerupgrade.core.assessment.facts import standing_of
 from peerupgrade.core.assessment.member_states import MemberState, state_of
+from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.data import progress
 from peerupgrade.core.data.rehearsal import END, Rehearsal
 from peerupgrade.core.explain.caution import failing_members
 from peerupgrade.core.explain.failed_starts import failed_applications, failed_starts
-from peerupgrade.core.explain.missing_members import last_heard_ms
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.explain.refused_release import refused_release
@@ -189,6 +189,7 @@ def cluster_record(record: ClusterRecord | None) -> status.ClusterRecord:
         settled=known.is_settled,
         lowest_supported=known.lowest,
         holds=holds_of(known),
+        store_identity=known.identity,
         data_pause=known.pause,
         last_upgrade=known.completion,
         downgrade=downgrade,
@@ -325,12 +326,8 @@ def member_response(
         return replace(response, state=response.gossip_state, state_since_ms=since_ms)
     if response.membership != known.membership:
         known = replace(known, membership=MembershipState(response.membership))
-    condition, since_ms = _condition(known, report), known.changed_at_ms
-    if condition.is_missing:
-        since_ms = last_heard_ms(known, gossip, report.now_ms) or known.lease_until_ms
-    elif condition is MemberCondition.UNHEALTHY:
-        since_ms = known.health_since_ms or since_ms
-    return replace(response, state=state_of(condition), state_since_ms=since_ms)
+    standing = standing_of(known, report, gossip)
+    return replace(response, state=standing.state, state_since_ms=standing.since_ms)
 
 
 def _condition(member: Member, report: ClusterReport) -> MemberCondition:

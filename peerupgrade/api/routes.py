@@ -6,9 +6,8 @@ field `live` is false.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
-from contextlib import aclosing, contextmanager
-from dataclasses import replace
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import aclosing
 from typing import Any, TypeAlias, TypeVar
 
 import msgspec
@@ -16,21 +15,27 @@ import msgspec
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.threads import import_in_thread, in_thread
 from peerupgrade.api import overview, responses, ui
-from peerupgrade.api.assessing import doctor_findings
 from peerupgrade.api.boards import Boards
 from peerupgrade.api.declare import Call, Stream
 from peerupgrade.api.endpoints import Contract
+from peerupgrade.api.going_back import GoingBackOrders
 from peerupgrade.api.guard import HttpError
+from peerupgrade.api.handling import (
+    HISTORY_PARTS,
+    changed,
+    changes_of_request,
+    live_snapshot,
+    strategy_of_request,
+    unusable,
+)
 from peerupgrade.api.node_output import NodeEvent
-from peerupgrade.api.node_view import ClusterReport, NodeView
+from peerupgrade.api.node_view import NodeView
 from peerupgrade.api.plain_page import plain_page
 from peerupgrade.api.screen_words import release_text
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
-from peerupgrade.api.structs.status import Finding
-from peerupgrade.api.structs.strategy import StrategyChanges, changes_in
-from peerupgrade.core.data.open_jobs import possible_backlogs
+from peerupgrade.core.assessment.assess import assess
 from peerupgrade.core.data.rehearsal import Part, Rehearsal
 from peerupgrade.core.explain.rollout_timeline import latest_rollout
 from peerupgrade.core.liveness.verdicts import Verdict
@@ -48,18 +53,13 @@ from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import rollout_of
 from peerupgrade.core.model.migration_notes import Migration
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.rollout_options import DEFAULT_STRATEGY, Changes, Strategy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_changes
-from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.deployment import can_deploy
-from peerupgrade.core.planning.downgrade_plan import plan_downgrade, plan_lowering
 from peerupgrade.core.planning.expected_blockers import command_fails
-from peerupgrade.core.planning.known_releases import known_releases, unknown_release_warnings
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
-from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.raising.freezes import AddFreeze, ChangeFreezes, RemoveFreeze
 from peerupgrade.core.raising.hold_orders import released_by
 from peerupgrade.core.raising.migration_orders import MigrationOrder
@@ -67,7 +67,6 @@ from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.named_rollout import NamedRollout
-from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.core.rollout.script_slots import with_budget_left
 from peerupgrade.errors import ConfigError, DataError, RefusedError, UnavailableError
 from peerupgrade.guide.html import html_page, search_page
@@ -75,7 +74,6 @@ from peerupgrade.guide.html import html_page, search_page
 Q = TypeVar("Q")
 R = TypeVar("R")
 
-_HISTORY_PARTS = (1000, 10_000)  # entries to read; the second is all that the store keeps
 
 HANDLERS: dict[str, Callable[..., Any]] = {}  # by the name of the endpoint
 _Handler: TypeAlias = Callable[[Any, Q], Coroutine[Any, Any, R]]
@@ -108,6 +106,7 @@ class Handlers:
     def __init__(self, view: NodeView) -> None:
         self._view = view
         self._boards = Boards(view)
+        self._going_back = GoingBackOrders(view)
 
     # --- health and state -------------------------------------------------------------------------
 
@@ -174,11 +173,9 @@ class Handlers:
     @_answers(Contract.cluster)
     async def _cluster(self, _: NoParameters) -> status.Cluster:
         report = await self._view.report()
-        listed = overview.members_in(self._view, report)
-        response = responses.cluster_response(
-            report, self._view.status(), self._view.gossip(), listed
-        )
-        return msgspec.structs.replace(response, unchecked=overview.unchecked_in(report, listed))
+        response = responses.cluster_response(report, self._view.status(), self._view.gossip())
+        assessment = await overview.read_assessment(self._view, report)
+        return overview.with_assessment(response, assessment)
 
     @_answers(Contract.members)
     async def _members(self, _: NoParameters) -> members.Members:
@@ -202,10 +199,7 @@ class Handlers:
     async def _why(self, _: NoParameters) -> status.Why:
         report = await self._view.report()
         remarks = await overview.read_remarks(self._view, report)
-        return overview.why_of(self._view, report, remarks, overview.members_in(self._view, report))
-
-    def _unchecked(self, report: ClusterReport) -> tuple[Finding, ...]:
-        return overview.unchecked_in(report, overview.members_in(self._view, report))
+        return overview.with_assessment(*overview.explained(self._view, report, remarks))
 
     @_answers(Contract.history)
     async def _history(self, request: requests.HistoryPage) -> status.History:
@@ -266,7 +260,7 @@ class Handlers:
         findings, report = tuple(await self._view.doctor()), await self._view.report()
         # A new server has no cluster to assess, which the checks of the servers have said.
         if report.snapshot is not None and report.snapshot.record is not None:
-            findings = doctor_findings(await overview.read_assessment(self._view, report), findings)
+            findings = await overview.doctor_findings(self._view, report, findings)
         # Without `covers_members`, the command line of 0.6.0 would add these findings again.
         return status.Doctor(findings=findings, covers_members=True)
 
@@ -276,12 +270,12 @@ class Handlers:
 
     @_answers(Contract.can_deploy)
     async def _can_deploy(self, request: requests.Versions) -> upgrade.Deployment:
-        with _unusable():
+        with unusable():
             listed = None if request.changes is None else parse_changes(request.changes)
         scheme = listed or await self._view.read_scheme()
         versions = scheme.parse_supported(request.version, request.lowest_supported)
         report = await self._view.report()
-        deployment = can_deploy(_live_snapshot(report), *versions, listed)
+        deployment = can_deploy(live_snapshot(report), *versions, listed)
         return responses.deployment_response(report, versions, deployment)
 
     # --- members ----------------------------------------------------------------------------------
@@ -290,15 +284,15 @@ class Handlers:
     async def _hold(self, request: requests.SetHold) -> status.ClusterRecord:
         until_ms = 0
         if request.for_s is not None:  # by the clock of the store
-            now_ms = _live_snapshot(await self._view.report()).now_ms
+            now_ms = live_snapshot(await self._view.report()).now_ms
             until_ms = now_ms + round(request.for_s * 1000)
-        return _changed(await self._view.submit(SetHold(request.by, request.reason, until_ms)))
+        return changed(await self._view.submit(SetHold(request.by, request.reason, until_ms)))
 
     @_answers(Contract.release)
     async def _release(self, request: requests.Release) -> status.Released:
         order = ReleaseHold(request.by, request.reason, owner=request.owner)
-        before = _live_snapshot(await self._view.report()).record
-        after = _changed(await self._view.submit(order))
+        before = live_snapshot(await self._view.report()).record
+        after = changed(await self._view.submit(order))
         released = tuple(map(status.Hold.of, released_by(order, before) if before else ()))
         text = release_text(request.owner or request.by, len(released))
         return status.Released(**msgspec.structs.asdict(after), released=released, shown_text=text)
@@ -306,7 +300,7 @@ class Handlers:
     @_answers(Contract.end_bake)
     async def _end_bake(self, request: requests.RolloutOrder) -> status.ClusterRecord:
         command = _only_for(request.rollout, EndBake(request.by, request.reason))
-        return _changed(await self._view.run_command(command))
+        return changed(await self._view.run_command(command))
 
     @_answers(Contract.add_freeze)
     async def _add_freeze(self, request: requests.AddFreeze) -> status.ClusterRecord:
@@ -317,8 +311,8 @@ class Handlers:
         return await self._change_freezes(RemoveFreeze(request.period, request.by, request.reason))
 
     async def _change_freezes(self, command: ChangeFreezes) -> status.ClusterRecord:
-        with _unusable():
-            return _changed(await self._view.run_command(command))
+        with unusable():
+            return changed(await self._view.run_command(command))
 
     @_answers(Contract.exclude)
     async def _exclude(self, request: requests.ExcludeMember) -> status.Excluded:
@@ -338,12 +332,12 @@ class Handlers:
         snapshot, liveness = await self._view.call_roll()
         if snapshot.verified:
             wanted = with_budget_left(snapshot, wanted, liveness)
-        return _changed(await self._view.submit(wanted))
+        return changed(await self._view.submit(wanted))
 
     @_answers(Contract.return_slot)
     async def _return_slot(self, request: requests.ReturnSlot) -> status.ClusterRecord:
         change = ReturnSlot(request.name, request.by, SlotOutcome(request.outcome))
-        return _changed(await self._view.submit(change))
+        return changed(await self._view.submit(change))
 
     @_answers(Contract.resign)
     async def _resign(self, _: NoParameters) -> status.Resigned:
@@ -366,11 +360,11 @@ class Handlers:
 
     @_answers(Contract.pause_data)
     async def _pause_data(self, request: Reason) -> status.ClusterRecord:
-        return _changed(await self._view.submit(SetHold(request.by, request.reason, kind="pause")))
+        return changed(await self._view.submit(SetHold(request.by, request.reason, kind="pause")))
 
     @_answers(Contract.resume_data)
     async def _resume_data(self, request: Author) -> status.ClusterRecord:
-        return _changed(
+        return changed(
             await self._view.submit(ReleaseHold(request.by, request.reason, kind="pause"))
         )
 
@@ -446,7 +440,7 @@ class Handlers:
     async def _rehearse_part(self, request: requests.RehearsePart) -> conversion.RehearsalPart:
         version = (await self._view.read_scheme()).parse(request.version)
         report, part = await self._view.report(), Part(request.cursor, request.within_s)
-        snapshot, name = _live_snapshot(report), request.collection
+        snapshot, name = live_snapshot(report), request.collection
         if name not in snapshot.parts:
             raise HttpError(404, f"no collection {name!r}", "peerupgrade data show lists them")
         data = self._view.shared_data
@@ -466,12 +460,12 @@ class Handlers:
     ) -> status.ClusterRecord:
         migration = Migration((await self._view.read_scheme()).parse(request.version), request.name)
         order = MigrationOrder(migration, is_done, request.by, request.reason)
-        return _changed(await self._view.run_command(order))
+        return changed(await self._view.run_command(order))
 
     @_answers(Contract.change_partitions)
     async def _change_partitions(self, request: requests.ChangePartitions) -> status.ClusterRecord:
         change = ChangePartitions(request.partitions, request.by, request.reason)
-        return _changed(await self._view.run_command(change))
+        return changed(await self._view.run_command(change))
 
     # --- upgrades ---------------------------------------------------------------------------------
 
@@ -479,12 +473,13 @@ class Handlers:
     async def _upgrade(self, _: NoParameters) -> upgrade.Upgrade:
         report = await self._view.report()
         response = responses.upgrade_response(report, self._view.gossip())
-        return msgspec.structs.replace(response, unchecked=self._unchecked(report))
+        assessment = await overview.read_assessment(self._view, report)
+        return overview.with_assessment(response, assessment)
 
     @_answers(Contract.upgrade_timeline)
     async def _upgrade_timeline(self, _: NoParameters) -> upgrade.Timeline:
         snapshot = (await self._view.report()).snapshot
-        for count in _HISTORY_PARTS:
+        for count in HISTORY_PARTS:
             timeline = latest_rollout(await self._view.history(count), snapshot)
             if timeline is not None:
                 break
@@ -508,7 +503,7 @@ class Handlers:
     @_answers(Contract.plan_upgrade)
     async def _plan_upgrade(self, request: requests.PlanUpgrade) -> upgrade.UpgradePlan:
         version, lowest, unknown = await self._versions(request.version, request.lowest_supported)
-        strategy = _strategy(request.strategy)
+        strategy = strategy_of_request(request.strategy)
         report = await self._view.report()
         if report.snapshot is None:
             raise UnavailableError("the cluster is not known", hint=report.note)
@@ -540,7 +535,8 @@ class Handlers:
         # In a thread, because simulating a large cluster takes a while.
         plan = await in_thread(make_plan, snapshot, question)
         plan = msgspec.structs.replace(plan, warnings=(*plan.warnings, *unknown))
-        return responses.plan_response(report, plan, no_rehearsal, self._unchecked(report))
+        unchecked = overview.as_findings(assess(report).unchecked)
+        return responses.plan_response(report, plan, no_rehearsal, unchecked)
 
     async def _versions(
         self, version: str, lowest: str | None
@@ -567,7 +563,7 @@ class Handlers:
     @_answers(Contract.start_upgrade)
     async def _start_upgrade(self, request: requests.StartUpgrade) -> upgrade.Upgrade:
         version, lowest, _ = await self._versions(request.version, request.lowest_supported)
-        strategy = _strategy(request.strategy)
+        strategy = strategy_of_request(request.strategy)
         return await self._run_command(
             commands.StartRollout(
                 version,
@@ -582,7 +578,7 @@ class Handlers:
 
     @_answers(Contract.start_task)
     async def _start_task(self, request: requests.StartTask) -> upgrade.Upgrade:
-        strategy = _strategy(request.strategy)
+        strategy = strategy_of_request(request.strategy)
         return await self._run_command(
             commands.StartTask(request.task, request.by, request.reason, strategy, request.skip)
         )
@@ -590,7 +586,7 @@ class Handlers:
     @_answers(Contract.change_upgrade)
     async def _change_upgrade(self, request: requests.ChangeUpgrade) -> upgrade.Upgrade:
         return await self._run_command(
-            commands.ChangeRollout(_changes(request.strategy), request.by, request.reason)
+            commands.ChangeRollout(changes_of_request(request.strategy), request.by, request.reason)
         )
 
     @_answers(Contract.pause_upgrade)
@@ -633,69 +629,21 @@ class Handlers:
         accepted = upgrade.AcceptedRollout.of(rollout) if rollout is not None else None
         return msgspec.structs.replace(await self._upgrade(NoParameters()), accepted=accepted)
 
+    @_answers(Contract.plan_rollback)
+    async def _plan_rollback(self, request: requests.PlanRollback) -> upgrade.RollbackPlan:
+        return await self._going_back.plan_rollback(request)
+
+    @_answers(Contract.rollback)
+    async def _rollback(self, request: requests.StartRollback) -> upgrade.GoingBack:
+        return await self._going_back.roll_back(request)
+
     @_answers(Contract.plan_downgrade)
     async def _plan_downgrade(self, request: requests.PlanDowngrade) -> upgrade.DowngradePlan:
-        command, report = await self._downgrade(request, by=""), await self._view.report()
-        snapshot = _live_snapshot(report)
-        plan = (
-            plan_downgrade(snapshot, command, report.liveness)
-            if request.install
-            else plan_lowering(
-                snapshot, command.version, report.liveness, converts_back=request.convert_back
-            )
-        )
-        unknown = await self._unknown_release(snapshot, command.version)
-        data, has_backlogs = self._view.shared_data, possible_backlogs(snapshot)
-        found = (
-            await data.open_jobs(snapshot, command.version, report.liveness) if has_backlogs else ()
-        )
-        warnings = (*unknown, *plan.warnings, *(one.warning for one in found))
-        plan = msgspec.structs.replace(plan, warnings=warnings, open_jobs=tuple(found))
-        conversions = []
-        if request.convert_back and not plan.obstacles:
-            preview = self._view.shared_data.preview_back_conversion
-            conversions = await preview(snapshot, command.version, report.liveness, request.sample)
-        return responses.downgrade_response(report, command.version, plan, conversions)
-
-    async def _unknown_release(self, snapshot: Snapshot, version: Version) -> tuple[str, ...]:
-        """Warn if the cluster has never run a release. Most are known without the history."""
-        scheme = await self._view.read_scheme()
-        known = known_releases(snapshot, scheme)
-        for count in _HISTORY_PARTS:
-            if version not in known:
-                known = known_releases(snapshot, scheme, await self._view.history(count))
-        return unknown_release_warnings(version, known)
+        return await self._going_back.plan_downgrade(request)
 
     @_answers(Contract.start_downgrade)
-    async def _start_downgrade(self, request: requests.StartDowngrade) -> status.ClusterRecord:
-        command = await self._downgrade(request, request.by, request.reason)
-        if request.convert_back:
-            data = self._view.shared_data
-            await data.accept_loss_of_downgrade(command.version, request.lossy, request.by)
-        elif request.lossy:
-            raise HttpError(422, "only a conversion back loses fields", "add --convert-back")
-        only_acting = RequestDowngrade(
-            command.version, request.by, request.reason, request.convert_back
-        )
-        return _changed(await self._view.run_command(command if request.install else only_acting))
-
-    async def _downgrade(
-        self, request: requests.Downgrade, by: str, reason: str = ""
-    ) -> StartDowngrade:
-        version = (await self._view.read_scheme()).parse(request.version)
-        strategy = _strategy(request.strategy)
-        return StartDowngrade(
-            version, by, reason, strategy, request.skip, request.now, request.convert_back
-        )
-
-
-@contextmanager
-def _unusable() -> Iterator[None]:
-    """Turn a `ConfigError` in the block into status 422, because the client sent a bad value."""
-    try:
-        yield
-    except ConfigError as error:
-        raise HttpError(422, error.message, error.hint) from None
+    async def _start_downgrade(self, request: requests.StartDowngrade) -> upgrade.GoingBack:
+        return await self._going_back.downgrade(request)
 
 
 def _only_for(
@@ -705,37 +653,3 @@ def _only_for(
     if named is None:
         return command
     return commands.ForRollout(NamedRollout(named.id, named.state), command)
-
-
-def _changes(options: StrategyChanges | None) -> Changes:
-    if options is None:
-        return {}
-    with _unusable():
-        return changes_in(options)
-
-
-def _strategy(options: StrategyChanges | None) -> Strategy:
-    return replace(DEFAULT_STRATEGY, **_changes(options))
-
-
-def _live_snapshot(report: ClusterReport) -> Snapshot:
-    """Return the report's snapshot of the store, provided that it is current.
-
-    Raises:
-        UnavailableError: The store does not answer.
-    """
-    if not report.live or report.snapshot is None:
-        raise UnavailableError("the store does not answer", hint=report.note)
-    return report.snapshot
-
-
-def _changed(reply: Reply) -> status.ClusterRecord:
-    assert isinstance(reply, Done)  # any other reply was raised as an error
-    # mutant: API durable
-    if not reply.durable:  # a change is acknowledged only once it would survive a failover (R23)
-        raise UnavailableError(
-            "the change was written, but too few replicas have confirmed it, so a failover"
-            " could lose it",
-            hint="check the replicas, then repeat the command",
-        )
-    return responses.cluster_record(reply.view.record)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.core.assessment import outcome
+from peerupgrade.api import outcome
 from peerupgrade.core.model.probing import Probing
 from tests.acceptance.test_rollout_remedies import Turns, rolls
 

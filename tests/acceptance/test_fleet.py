@@ -63,9 +63,9 @@ async def test_clusters_are_upgraded_one_after_the_other(agents, fleet):
     order = [
         told.index(text)
         for text in (
-            "east: is upgraded to v2.0",
+            "east: is being upgraded to v2.0",
             "east: has v2.0",
-            "west: is upgraded to v2.0",
+            "west: is being upgraded to v2.0",
             "west: has v2.0",
         )
     ]
@@ -73,7 +73,7 @@ async def test_clusters_are_upgraded_one_after_the_other(agents, fleet):
     east, _, west = [await Client(one.url, one.token).cluster() for one in find()]
     assert west.last_upgrade.started_at_ms >= east.last_upgrade.ended_at_ms + 1000  # soak_s
     code, _, told = await fleet("start", "v2.0")  # nothing is left to do
-    assert (code, "is upgraded" in told) == (ExitCode.OK, False)
+    assert (code, "is being upgraded" in told) == (ExitCode.OK, False)
 
 
 async def test_the_fleet_stops_at_the_first_failure_and_goes_on_later(agents, fleet):

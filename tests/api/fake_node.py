@@ -7,11 +7,11 @@ from collections import Counter
 
 from peerupgrade.adapters.ports import SendFault, Traffic
 from peerupgrade.api.node_output import NodeEvent, OutputLine
-from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.server import HttpServer
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.base.telemetry.measurements import Measurements
+from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline

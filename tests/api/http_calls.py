@@ -49,6 +49,8 @@ COMMANDS = {
     "/v1/data/partitions": {"partitions": 2, "by": "ann"},
     "/v1/upgrade/rehearse": {"version": "2.0", "sample": 10},
     "/v1/upgrade/plan": {"version": "2.0", "lowest_supported": "1.0", "sample": 10},
+    "/v1/rollback/plan": {"version": "0.9"},
+    "/v1/rollback": {"version": "0.9", "by": "ann", "reason": "slow"},
     "/v1/downgrade/plan": {"version": "0.9"},
     "/v1/downgrade/start": {"version": "0.9", "by": "ann", "reason": "slow"},
     "/v1/upgrade/start": {

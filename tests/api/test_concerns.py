@@ -5,15 +5,13 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from peerupgrade.api.assessing import concerns_of
-from peerupgrade.api.structs.members import Member
+from peerupgrade.api.assessed import concerns_of
 from peerupgrade.api.structs.status import Blocker
-from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.model import advised
 from peerupgrade.core.model.ways import Act, run
 from peerupgrade.core.reasons import member_reasons, rollout_reasons
 from tests.core.builders import V, member
-from tests.support.assessment import make_headline
+from tests.support.assessment import progress, standing, verdict_on
 
 
 def for_three(describe):
@@ -89,23 +87,18 @@ def test_nodes_that_have_died_together_form_one_group_although_their_seconds_dif
 
 @pytest.mark.parametrize(("done", "text"), [(1, "1 of 5 nodes is"), (2, "2 of 5 nodes are")])
 def test_the_headline_counts_finished_nodes_in_good_english(done, text):
-    assert make_headline((), Rollout(done=done, total=5)).text == f"In progress: {text} done"
+    assert verdict_on((), progress(done, 5)).text == f"In progress: {text} done"
 
 
 def test_the_headline_about_several_nodes_is_a_sentence():
-    text = make_headline(for_three(older), None).text
+    text = verdict_on(for_three(older), None).text
     assert text.startswith("Waiting: n1, n2 and n10 have 1.0 installed")
 
 
 def test_not_all_is_well_with_an_unhealthy_program_that_blocks_nothing():
-    members = [Member(name="a", state="serving"), Member(name="b", state="unhealthy")]
-    assert make_headline((), None, members[:1]).text == "All is well"
-    assert make_headline((), None, members).text == "Action needed: b is unhealthy"
-
-
-def test_not_all_is_well_in_a_cluster_that_every_member_has_left():
-    left = [Member(name="a", registered=False)]
-    assert make_headline((), None, left).text == "The cluster has no members"
+    members = [standing("a"), standing("b", "unhealthy")]
+    assert verdict_on((), None, members[:1]).text == "All is well"
+    assert verdict_on((), None, members).text == "Action needed: b is unhealthy"
 
 
 def test_only_a_few_variants_of_a_kind_of_blocker_are_shown_in_full():
@@ -127,18 +120,17 @@ def test_only_a_few_variants_of_a_kind_of_blocker_are_shown_in_full():
 @pytest.mark.parametrize(
     ("node", "state"),
     [
-        ({"state": "away"}, "urgent"),
-        ({"state": "standby"}, "urgent"),
-        ({"state": "away", "state_since_ms": 99_000}, "busy"),
-        ({"state": "away", "has_slot": True}, "busy"),
-        ({"state": "unhealthy", "state_since_ms": 99_000}, "urgent"),
+        ({"state": "away"}, "action_needed"),
+        ({"state": "standby"}, "action_needed"),
+        ({"state": "away", "since_ms": 99_000}, "in_progress"),
+        ({"state": "away", "has_slot": True}, "in_progress"),
+        ({"state": "unhealthy", "since_ms": 99_000}, "action_needed"),
         ({"state": "suspected"}, "well"),
-        ({"state": "away", "registered": False}, "well"),
     ],
 )
 def test_all_is_well_only_while_every_member_serves(node, state):
-    members = [Member(name="a", state="serving"), Member(name="b", **node)]
-    assert make_headline((), None, members, 100_000).state == state
+    members = [standing("a"), standing("b", **node)]
+    assert verdict_on((), None, members, 100_000).state == state
 
 
 def buttons(*blockers):
@@ -167,7 +159,7 @@ def test_a_group_offers_only_what_suits_each_of_its_nodes():
 
 def test_the_headline_does_not_wait_for_hosts_whose_older_release_is_the_right_one():
     def headline(blocker):
-        return make_headline([Blocker.of(blocker, urgent=False)]).of_why
+        return verdict_on([Blocker.of(blocker, urgent=False)]).brief
 
     assert headline(older("n1")) == "Waiting for n1"
     beside_rejected = replace(older("n1"), ways=(run(advised.RollBack(V("1.0"))),))

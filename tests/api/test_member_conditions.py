@@ -4,8 +4,9 @@ from itertools import product
 
 import pytest
 
-from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.responses import member_response, plan_response
+from peerupgrade.core.assessment.assess import assess
+from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.gossip.view import GossipView, Sighting
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.messages.packets import Condition, Heartbeat
@@ -16,7 +17,6 @@ from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.rollout.script_slots import with_budget_left
 from tests.core.builders import V, member, record, snapshot
-from tests.support.assessment import make_headline
 
 NOW_MS = 1_000_000
 FACTS = {
@@ -58,7 +58,7 @@ def test_the_screens_agree(membership, verdict):
         assert listed.state == "serving" or not is_capacity, facts
         assert not (is_capacity and counts_as_down), facts
         assert planned.reachable or listed.state in ("failed", "suspected"), facts
-        is_well = make_headline((), None, [listed], NOW_MS).state == "well"
+        is_well = assess(report).verdict.state == "well"
         assert is_well == (listed.state in ("serving", "suspected")), facts
         if verdict in (Verdict.DOWN, Verdict.STOPPED):
             assert listed.state in ("failed", "away"), facts

@@ -8,7 +8,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from peerupgrade.api.metrics import metrics_text
-from peerupgrade.api.node_view import ClusterReport
+from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.rollout import Rollout

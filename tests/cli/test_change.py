@@ -8,7 +8,7 @@ import pytest
 from fake_node import HOUR_MS, MEMBERS, NOW_MS, RECORD, V2, FakeNode, serving
 
 from peerupgrade.api.discovery import publish
-from peerupgrade.cli.change import exclude_and_slot
+from peerupgrade.cli.terminal import waiting
 from peerupgrade.core.messages.replies import Done, Resolved, View
 from peerupgrade.core.messages.requests import (
     ReleaseHold,
@@ -39,7 +39,7 @@ def test_the_author_is_the_user_at_the_machine(run, node, monkeypatch):
     node.reply = Done(View(RECORD, "server1"))
     code, _, err = run("release", "--reason", "done")
     assert (code, err) == (0, "peerupgrade: nothing was released, because bob@desk has no hold\n")
-    assert node.asked == [ReleaseHold("bob@desk", "done", owner="bob@desk")]
+    assert node.asked == [ReleaseHold("bob@desk", "done")]
 
 
 def test_exclude_hands_everything_on(run, node):
@@ -70,7 +70,7 @@ def test_a_slot_is_waited_for_as_long_as_it_may_yet_be_given(run, node, monkeypa
     async def free():
         node.error = None
 
-    monkeypatch.setattr(exclude_and_slot, "next_poll", free)
+    monkeypatch.setattr(waiting, "next_poll", free)
     node.error = RefusedError("n1 is down", rule="budget_spent")
     code, _, err = run("slot", "take", "n2", "--wait")
     assert code == 0
@@ -238,4 +238,3 @@ def test_a_release_that_ends_nothing_fails_only_for_a_person_who_is_still_held_u
     exited, _, err = run("release", *options)
     assert (exited, BOB_REMAINS in err) == (code, bool(holds))
     assert "nothing was released" in err
-    assert node.asked[-1].owner  # or a node of 0.6.0 would end the holds of others

@@ -124,7 +124,11 @@ def test_old_data_does_not_end_a_wait(run, node, monkeypatch):
         node.knows(record=replace(AT_2, acting=V("1.0"), downgrades=1))
         node.the_report = replace(node.the_report, live=True)
 
-    node.the_report = replace(node.the_report, live=False)
-    monkeypatch.setattr("peerupgrade.cli.change.downgrade.next_poll", the_store_answers)
+    async def accepted(_command):
+        node.the_report = replace(node.the_report, live=False)
+        return node.reply
+
+    node.run_command = accepted
+    monkeypatch.setattr("peerupgrade.cli.terminal.waiting.next_poll", the_store_answers)
     code, _, err = run("downgrade", "start", "1.0", "--wait")
     assert (code, "all nodes operate at 1.0" in err) == (ExitCode.OK, True)

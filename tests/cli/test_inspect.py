@@ -8,24 +8,19 @@ import signal
 import subprocess
 import sys
 import time
-from unittest.mock import AsyncMock
 
 import pytest
 from fake_node import HOLD, MEMBERS, OLDER, RECORD, V2, FakeNode, event, serving
 
-from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import publish
-from peerupgrade.api.structs.members import Member, Members
 from peerupgrade.api.structs.status import Event, Finding
-from peerupgrade.api.structs.upgrade import Rollout, Upgrade
 from peerupgrade.cli.change import upgrade_logs
 from peerupgrade.cli.inspect import live
 from peerupgrade.cli.options.target import _POLL_S
 from peerupgrade.cli.terminal import show
-from peerupgrade.core.model.member import Health, HealthState
+from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.record import CompletedUpgrade
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.core.reasons.rollout_reasons import under_way
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
 from tests.support.process import popen
 from tests.support.values import replace
@@ -123,7 +118,7 @@ def test_status_shows_a_verification(run, node):
         (("master", "show"), "master"),
         (("master", "resign"), "resigned"),
         (("hold", "--reason", "x"), "acting"),
-        (("release",), "acting"),
+        (("release", "--by", "ann"), "acting"),
         (("freeze", "add", "2099-01-01..2099-01-02", "--reason", "x"), "freezes"),
         (("freeze", "list"), "freezes"),
         (("exclude", "n2", "--reason", "x"), "excluded"),
@@ -256,37 +251,15 @@ def test_why_is_content_when_nothing_is_unfinished(run, node):
     assert run("why") == (0, "state  All is well\nno blockers\n", "")
 
 
-_AWAY = Member(name="n2", state="away", has_slot=True, release_evidence="embedded")
-
-
 @pytest.mark.parametrize(
-    ("upgrade", "members", "line"),
-    [
-        (Upgrade(failed_jobs=("a job fails",)), (), "Warning: a job fails"),
-        (Upgrade(failed_starts=("n3 has failed",)), (), "Warning: n3 has failed"),
-        (Upgrade(), (_AWAY,), "Warning: n2 is away"),
-        (Upgrade(rollout=Rollout(done=0, total=2)), (), "All is well"),
-    ],
-    ids=["job", "startup", "restart", "a rollout begins meanwhile"],
+    ("has_slot", "line"), [(True, "In progress: n2 is away"), (False, "Action needed: n2 is away")]
 )
-def test_why_reports_no_unfinished_work_if_it_exits_with_0(
-    run, node, monkeypatch, upgrade, members, line
-):
+def test_why_reports_no_unfinished_work_if_it_exits_with_0(run, node, has_slot, line):
+    members = MEMBERS | {"n2": replace(MEMBERS["n2"], membership=MembershipState.AWAY)}
+    node.knows(members=members, **{} if has_slot else {"slots": {}})
     node.the_report = replace(node.the_report, blockers=())
-    listed = Members(
-        members=(Member(name="n1", state="serving", release_evidence="embedded"), *members)
-    )
-    monkeypatch.setattr(Client, "upgrade", AsyncMock(return_value=upgrade))
-    monkeypatch.setattr(Client, "members", AsyncMock(return_value=listed))
-    assert run("why") == (0, f"state  {line}\nno blockers\n", "")
-
-
-def test_why_does_not_say_that_all_is_well_if_it_exits_with_5(run, node):
-    """The rollout ends between the two requests of the command, so only the first shows it."""
-    running = replace(OLDER, code=under_way.code, subject="", evidence="a rollout is under way")
-    node.the_report = replace(node.the_report, blockers=(running,))
-    code, out, _ = run("why")
-    assert (code, out.splitlines()[0]) == (5, "state  In progress: a rollout is under way")
+    assert line in run("status")[1]
+    assert run("why") == (0, "state  Warning: n2 is away\nno blockers\n", "")
 
 
 def test_why_warns_about_old_data_on_stderr(run, node):

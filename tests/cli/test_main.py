@@ -208,7 +208,9 @@ def test_of_several_clusters_one_must_be_chosen(run, node):
         assert json.loads(out)["answered_by"] == "g1"
         _, out, _ = run("status", "--node", "n1", "-o", "json")
         assert json.loads(out)["answered_by"] == "n1"
-        assert run("release", "--cluster", "green")[0] == 0  # with the token from its file
+        assert (
+            run("release", "--by", "ann", "--cluster", "green")[0] == 0
+        )  # with the token from its file
         code, _, err = run("status", "--node", "n7")
     assert code == ExitCode.NOT_FOUND
     assert "n1 of blue, g1 of green" in err
@@ -224,7 +226,7 @@ def test_a_server_is_named_by_flag_or_environment(run, node, monkeypatch):
         assert json.loads(out)["answered_by"] == "far"
         assert run("release")[0] == ExitCode.USAGE  # its token is in no file
         monkeypatch.setenv("PEERUPGRADE_TOKEN", "secret")
-        assert run("release")[0] == 0
+        assert run("release", "--by", "ann")[0] == 0
         monkeypatch.setenv("PEERUPGRADE_SERVER", "http://127.0.0.1:1")
         assert run("status", "--server", url)[0] == 0
 
@@ -232,7 +234,7 @@ def test_a_server_is_named_by_flag_or_environment(run, node, monkeypatch):
 def test_the_token_of_a_named_server_is_taken_from_its_file(run, node):
     with serving(FakeNode()) as (url, _):
         publish("blue", "n2", url, "secret")
-        assert run("release", "--server", url)[0] == 0
+        assert run("release", "--by", "ann", "--server", url)[0] == 0
 
 
 def test_with_server_and_token_nothing_on_this_machine_matters(run, node, monkeypatch, tmp_path):
@@ -317,11 +319,11 @@ def test_output_is_whole_after_ctrl_z_and_fg():
     [
         ("redis://127.0.0.1:1/0", "redis://:hush@localhost:1", False),
         ("redis://127.0.0.1:1/0", "redis://127.0.0.1:1/2", True),
-        ("redis://127.0.0.1:1/0", "redis://127.0.0.1:no-port", False),
+        ("redis://127.0.0.1:1/0", "redis://127.0.0.1:no-port", True),
         ("", "redis://127.0.0.1:1", True),  # the node has started its own store
     ],
 )
-def test_only_a_store_that_is_known_to_differ_causes_a_warning(
+def test_a_variable_that_may_name_another_store_causes_a_warning_and_forbids_orders(
     run, monkeypatch, of_node, named, warns
 ):
     monkeypatch.setenv("PEERUPGRADE_STORE", named)
@@ -330,3 +332,5 @@ def test_only_a_store_that_is_known_to_differ_causes_a_warning(
         code, _, err = run("status")
         assert (code, "PEERUPGRADE_STORE" in err) == (0, warns)
         assert "PEERUPGRADE_STORE" not in run("status", "--node", "n1")[2]
+        assert run("bake", "end")[0] == (ExitCode.USAGE if warns else 0)
+        assert run("bake", "end", "--node", "n1")[0] == 0

@@ -18,7 +18,7 @@ from peerupgrade.api.declare import Post
 from peerupgrade.api.structs.base import NoParameters
 from peerupgrade.api.structs.requests import SetHold
 from peerupgrade.api.structs.status import Event, Live
-from peerupgrade.cli.change import downgrade, upgrade
+from peerupgrade.cli.terminal import waiting
 from peerupgrade.core.data.rehearsal import Failure, Rehearsal
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.collections import CollectionView, Parked
@@ -222,8 +222,7 @@ async def immediately():
     ("prepare", "words"), COMMANDS, ids=[f"{words}, {one.__name__}" for one, words in COMMANDS]
 )
 def test_an_answer_may_lack_any_field(run, node, monkeypatch, prepare, words):
-    for module in (downgrade, upgrade):
-        monkeypatch.setattr(module, "next_poll", immediately)
+    monkeypatch.setattr(waiting, "next_poll", immediately)
     parse_repetitions_once(monkeypatch)
     prepare(node)
     agent = OlderAgent(monkeypatch)

@@ -9,7 +9,8 @@ import pytest
 from fake_node import MEMBERS, NOW_MS, RECORD, FakeNode, serving
 
 from peerupgrade.api.discovery import find, publish, withdraw
-from peerupgrade.cli.change import queueing, until_active, upgrade
+from peerupgrade.cli.change import until_active
+from peerupgrade.cli.terminal import waiting
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rules import Rule
@@ -28,13 +29,13 @@ def has(node, rollout=None, last=None, installed="1.0"):
     node.knows(record=replace(RECORD, rollout=rollout, rollout_end=last), members=members)
 
 
-def at_each_poll(monkeypatch, module, *changes):
+def at_each_poll(monkeypatch, *changes):
     left = iter(changes)
 
     async def next_poll():
         next(left, lambda: None)()
 
-    monkeypatch.setattr(module, "next_poll", next_poll)
+    monkeypatch.setattr(waiting, "next_poll", next_poll)
 
 
 def started(node):
@@ -47,7 +48,7 @@ def started(node):
 def test_a_queued_start_waits_through_a_pause_and_a_rollback(node, run, monkeypatch):
     has(node, OTHER)
     back = replace(DONE, rollback=True)
-    at_each_poll(monkeypatch, queueing, lambda: has(node, PAUSED), lambda: has(node, last=back))
+    at_each_poll(monkeypatch, lambda: has(node, PAUSED), lambda: has(node, last=back))
     _, _, err = run("upgrade", "start", "1.5", "--queue")
     assert "waiting for the rollout to 2.0, started by ci-1" in err
     assert "paused: it is unhealthy" in err
@@ -79,7 +80,7 @@ def test_a_queued_start_does_not_bring_back_what_was_just_removed(
     node, run, monkeypatch, removal, last
 ):
     has(node, replace(OTHER, **removal), installed="2.0")
-    at_each_poll(monkeypatch, queueing, lambda: has(node, last=last))
+    at_each_poll(monkeypatch, lambda: has(node, last=last))
     code, _, err = run("upgrade", "start", "2.0", "--queue")
     assert (code, started(node), "was rejected" in err) == (ExitCode.REFUSED, [], True)
 
@@ -150,7 +151,6 @@ def test_a_wait_keeps_its_cluster(node, run, monkeypatch, own_store, cluster, st
         file = publish_own()
         at_each_poll(
             monkeypatch,
-            upgrade,
             lambda: publish(cluster, "a1", url, "secret", store=store),
             lambda: restarts and withdraw(file),
             lambda: (publish_own(), has(node, last=DONE)),
@@ -166,20 +166,22 @@ def test_a_wait_for_a_change_tells_its_reason_once(node, run, monkeypatch):
 
     unsettled = acts_at("2.0", settled_revision=0)
     unsettled()
-    at_each_poll(monkeypatch, until_active, unsettled, unsettled, acts_at("2.0"))
+    at_each_poll(monkeypatch, unsettled, unsettled, acts_at("2.0"))
     code, _, err = run("upgrade", "status", "--until-active", "2.0", "--timeout", "10s")
     assert (code, err.count("waiting: some nodes have not switched")) == (ExitCode.OK, 1)
 
 
 def test_a_wait_for_a_change_reports_each_outage_once(node, run, monkeypatch):
-    answers = iter([{"a": "b"}, None, None, {"a": "b"}, None, {}])
+    answers = iter([("a", None), None, None, ("a", None), None, ("", None)])
 
     async def what_is_missing(*_):
         if (missing := next(answers)) is None:
             raise UnavailableError("no answer")
         return missing
 
-    at_each_poll(monkeypatch, until_active)
+    at_each_poll(
+        monkeypatch,
+    )
     monkeypatch.setattr(until_active, "_what_is_missing", what_is_missing)
     code, _, err = run("upgrade", "status", "--until-active", "2.0")
     assert (code, err.count("no answer; trying again")) == (ExitCode.OK, 2)

@@ -56,7 +56,7 @@ def test_without_the_store_it_does_not_deny_a_previous_version(run, node):
     node.the_report = replace(node.the_report, snapshot=None)
     code, _, err = run("rollback", "--yes")
     assert (code, node.asked) == (ExitCode.UNAVAILABLE, [])
-    assert "the version to go back to is not known" in err
+    assert "the store does not answer" in err
 
 
 def test_nothing_happens_without_a_confirmation(run, node):

@@ -7,9 +7,9 @@ import pytest
 from cyclopts import Token
 
 from peerupgrade.api.discovery import find
+from peerupgrade.api.outcome import Goal, outcome_of
 from peerupgrade.api.responses import upgrade_response
-from peerupgrade.api.rollout_goal import Goal, judge
-from peerupgrade.cli.change import upgrade
+from peerupgrade.cli.terminal import waiting
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.model.holds import Freeze, Hold
@@ -470,7 +470,7 @@ def test_wait_reports_a_pause(node, run, by):
 
 
 def test_wait_says_once_that_no_node_answers(node, run, monkeypatch):
-    asked, connect = [], upgrade.connect
+    asked, connect = [], waiting.connect_for_verdict
 
     def absent(target):
         asked.append(target)
@@ -484,8 +484,8 @@ def test_wait_says_once_that_no_node_answers(node, run, monkeypatch):
         pass
 
     knows(node, ROLLOUT)
-    monkeypatch.setattr(upgrade, "connect", absent)
-    monkeypatch.setattr(upgrade, "next_poll", at_once)
+    monkeypatch.setattr(waiting, "connect_for_verdict", absent)
+    monkeypatch.setattr(waiting, "next_poll", at_once)
     code, _, err = run("upgrade", "status", "--wait")
     assert code == ExitCode.OK
     assert err.count("no node runs on this machine; trying again") == 1
@@ -504,7 +504,7 @@ def test_wait_says_once_what_delays_it(node, run, monkeypatch, prepares):
     ready = replace(FAILED, step=TurnStep.PREPARE, state=TurnState.ENDED, note="")
     n2 = replace(MEMBERS["n2"], prepares=prepares, preparation=ready if prepares else None)
     knows(node, replace(ROLLOUT, turns=()), None, n2=n2, freezes=(freeze,))
-    monkeypatch.setattr(upgrade, "next_poll", at_once)
+    monkeypatch.setattr(waiting, "next_poll", at_once)
     code, _, err = run("upgrade", "status", "--wait")
     assert code == ExitCode.OK
     assert err.count("waits: ann has frozen all upgrades in 2026-12-24: holidays") == 1
@@ -523,7 +523,7 @@ def test_wait_says_that_an_operator_is_needed_while_a_step_runs(node, run, monke
     returns = replace(FAILED, step=TurnStep.RETURN, state=TurnState.RUNNING, note="")
     ill = replace(MEMBERS["n2"], health=Health(HealthState.UNHEALTHY, "status 503"))
     knows(node, ROLLOUT, returns, n2=ill)
-    monkeypatch.setattr(upgrade, "next_poll", at_once)
+    monkeypatch.setattr(waiting, "next_poll", at_once)
     code, _, err = run("upgrade", "status", "--wait")
     assert code == ExitCode.OK
     assert err.count("waits for its program, which is unhealthy: status 503") == 1
@@ -537,7 +537,7 @@ def test_old_data_does_not_end_a_wait(node, run, monkeypatch):
 
     knows(node, None, rollout_end=EndedRollout("4.11", V("1.0"), 1, 2))
     node.the_report = replace(node.the_report, live=False)
-    monkeypatch.setattr("peerupgrade.cli.change.upgrade.next_poll", the_store_answers)
+    monkeypatch.setattr("peerupgrade.cli.terminal.waiting.next_poll", the_store_answers)
     assert run("upgrade", "status", "--wait")[0] == ExitCode.NOT_SETTLED
 
 
@@ -551,7 +551,7 @@ def test_old_data_does_not_choose_the_rollout_to_wait_for(node, run, monkeypatch
 
     knows(node, None, rollout_end=earlier)
     node.store_is_away()
-    monkeypatch.setattr(upgrade, "next_poll", the_store_answers)
+    monkeypatch.setattr(waiting, "next_poll", the_store_answers)
     code, _, err = run(*words.split(), "--wait")
     assert (code, "the rollout is paused" in err) == (ExitCode.NOT_SETTLED, True)
 
@@ -597,7 +597,7 @@ def migrates(node, hook, pause=None):
 def test_wait_does_not_succeed_while_a_migration_is_in_doubt(node, hook, is_paused, succeeds):
     migrates(node, hook, Hold("ann", "peak hour", NOW_MS) if is_paused else None)
     response = upgrade_response(node.the_report, None)
-    verdict = judge(Goal("4.12"), response)
+    verdict = outcome_of(Goal("4.12"), response)
     assert (verdict and not verdict.failure) is succeeds
 
 
@@ -622,9 +622,9 @@ def test_repeating_a_command_does_not_hide_a_failed_migration(node, run, tmp_pat
 )
 def test_a_store_that_may_have_lost_writes_decides_no_wait(node, ended):
     knows(node, None, rollout_end=ended, identity="another server")
-    assert judge(Goal("4.12"), upgrade_response(node.the_report, None)) is None
+    assert outcome_of(Goal("4.12"), upgrade_response(node.the_report, None)) is None
     knows(node, None, rollout_end=ended)
-    assert judge(Goal("4.12"), upgrade_response(node.the_report, None)) is not None
+    assert outcome_of(Goal("4.12"), upgrade_response(node.the_report, None)) is not None
 
 
 @pytest.mark.parametrize(
@@ -635,7 +635,7 @@ def test_a_finished_rollout_is_no_success_while_its_program_fails(node, for_ms, 
     crashes = Health(HealthState.UNHEALTHY, "it exited", required=True)
     n1 = replace(MEMBERS["n1"], health=crashes, health_since_ms=NOW_MS - for_ms)
     knows(node, None, n1=n1, rollout_end=EndedRollout("4.12", V("2.0"), 1, 2, skipped=skipped))
-    verdict = judge(Goal("4.12"), upgrade_response(node.the_report, None))
+    verdict = outcome_of(Goal("4.12"), upgrade_response(node.the_report, None))
     assert (verdict and not verdict.failure) is succeeds
 
 

@@ -12,6 +12,7 @@ from redis.asyncio import Redis
 
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.cli.options.store import without_password
 from peerupgrade.cli.terminal.remedies import keep_options
 from peerupgrade.cli.terminal.show import print_item
@@ -39,7 +40,7 @@ async def test_the_store_of_the_settings_is_asked(tmp_path):
         plan = await command("upgrade", "plan", "2.0", "--json")
         assert "no node of cluster blue runs here" in plan.stderr
         assert "could not check" in json.loads(plan.stdout)["warnings"][-1]
-        refused = await command("release", "--store", server.url, "--cluster", "blue")
+        refused = await command("data", "resume", "--store", server.url, "--cluster", "blue")
         remedy = refused.stderr.partition(": peerupgrade ")[2].partition(" shows")[0]
         assert "--store" in remedy
         assert "blue" in (await command(*shlex.split(remedy))).stdout
@@ -169,5 +170,33 @@ async def test_a_command_warns_if_the_local_node_does_not_use_the_store_of_the_v
         other = await command("members", PEERUPGRADE_STORE=f"unix://:hush@{tmp_path}/other")
     assert (same.returncode, same.stderr, other.returncode) == (0, "", 0)
     (warning,) = other.stderr.splitlines()
-    assert "PEERUPGRADE_STORE is ignored" in warning
+    assert "runs here and is asked" in warning
     assert "hush" not in warning
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("named", ["the same", "another", "a copy"])
+async def test_an_order_goes_to_the_local_node_only_if_the_variable_names_its_store(
+    tmp_path, named
+):
+    given = {"name": "a", "installed": "1.0", "state_dir": tmp_path / "a", "quarantine_s": 0}
+    async with (
+        EmbeddedServer(tmp_path / "store", tcp=True) as server,
+        EmbeddedServer(tmp_path / "staging", tcp=True) as staging,
+        Node(Settings(store=server.url, **given)) as node,
+        Redis.from_url(server.url) as own,
+        Redis.from_url(staging.url) as other,
+    ):
+        await node.serve()
+        if named == "a copy":  # whose nodes have verified it since
+            record = await own.hgetall(Keys("default").record)
+            await other.hset(Keys("default").record, mapping=record | {b"identity": "other"})
+        # 127.1 is another way to write the address, which only a connection shows.
+        url = server.url.replace("127.0.0.1", "127.1") if named == "the same" else staging.url
+        held = await command("hold", "--reason", "audit", PEERUPGRADE_STORE=url)
+        has_hold = (await node.operations.report()).snapshot.record.hold is not None
+    if named == "the same":
+        assert (held.returncode, has_hold, "PEERUPGRADE_STORE" in held.stderr) == (0, True, False)
+    else:
+        assert (held.returncode, has_hold) == (ExitCode.USAGE, False)
+        assert "names another store" in held.stderr

@@ -2,10 +2,9 @@
 
 import pytest
 
-from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.responses import why_response
 from peerupgrade.api.structs.status import Blocker
-from peerupgrade.api.structs.upgrade import Rollout
+from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.explain.why import explain
 from peerupgrade.core.model import advised
 from peerupgrade.core.model.holds import Hold
@@ -29,7 +28,7 @@ from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, are_down, member, with_dead
 from tests.core.rollouts import NOW_MS, at, brought, ended, health, rollout, turn, view
-from tests.support.assessment import make_headline
+from tests.support.assessment import progress, verdict_on
 
 FAILS = ProcessReport(failed=19, answered=20)
 
@@ -138,13 +137,13 @@ def test_no_action_needed_is_not_said_while_requests_fail(process, is_said):
 
 
 def test_the_headline_promises_progress_only_if_waiting_suffices_and_nothing_fails():
-    running = Rollout(done=1, total=3)
-    assert make_headline((), running).text.startswith("In progress")
-    failing = make_headline((), running, failing=["a is unhealthy"])
+    running = progress(1, 3)
+    assert verdict_on((), running).text.startswith("In progress")
+    failing = verdict_on((), running, failing={"a": "a is unhealthy"})
     assert failing.text == "Degraded: a is unhealthy; 1 of 3 nodes is done"
     held = view(member("a"), rollout=None, hold=Hold("ann", "audit", 1))
     sent = [Blocker.of(one, urgent=one.is_urgent) for one in told(held)]
-    assert make_headline(sent, None).text == "Waiting: ann holds the acting version: audit"
+    assert verdict_on(sent, None).text == "Waiting: ann holds the acting version: audit"
 
 
 def test_a_command_is_offered_only_if_its_rule_accepts_it():

@@ -2,31 +2,42 @@
 
 import pytest
 
-from peerupgrade.api.assessing import assess_answers
-from peerupgrade.api.structs.members import Member
-from peerupgrade.api.structs.status import Blocker, Finding, Health, ProbeAnswer, Why
-from peerupgrade.api.structs.upgrade import EndedRollout, Upgrade
-from peerupgrade.core.assessment.outcome import Goal, Outcome
+from peerupgrade.api.structs.status import Blocker
+from peerupgrade.core.assessment.alarms import Alarms
+from peerupgrade.core.assessment.assess import assess
+from peerupgrade.core.assessment.facts import facts_of
+from peerupgrade.core.assessment.report import ClusterReport
+from peerupgrade.core.assessment.unchecked import probe_notes
+from peerupgrade.core.assessment.values import Note, State
+from peerupgrade.core.explain.notifications import new_blockers
 from peerupgrade.core.model.evidence import release_evidence
+from peerupgrade.core.model.member import Health, HealthState, ProbeAnswer, ProcessReport
 from peerupgrade.core.model.record import CompletedUpgrade
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.planning.known_releases import known_releases, unknown_release_warnings
-from tests.core.builders import V, member, record, snapshot
-from tests.support.assessment import assessed
+from peerupgrade.core.reasons import member_reasons
+from tests.core.builders import V, are_down, member, record, snapshot
+from tests.core.rollouts import NOW_MS, brought, view
+from tests.support.assessment import assessed, standing
 
-HEALTHY = Health(state="healthy")
-DONE = EndedRollout(id="4.1", version="2.0", outcome="done", ended_at_ms=1000)
+HEALTHY = Health(HealthState.HEALTHY)
 HOLD = Blocker(code="hold", evidence="ann holds the acting version: audit", urgent=False)
 OLDER = Blocker(code="older_version", subject="b", evidence="b has 1.0", urgent=False)
 
 
-def agent(name="a", evidence="not checked", health=HEALTHY, state="serving", **more):
-    return Member(name=name, state=state, release_evidence=evidence, health=health, **more)
+def agent(name="a", evidence="not checked", health=HEALTHY, state="serving", program="", **more):
+    profile = {"has_own_program": evidence == "embedded", "asks_version": evidence == "asked"}
+    process = ProcessReport(program=program)
+    return standing(name, state, 99_000, health=health, process=process, **profile, **more)
 
 
-def answering(text, *, proves_nothing=False, **health):
-    answer = ProbeAnswer(setting="health_url", text=text, proves_nothing=proves_nothing)
-    return Health(**{"state": "healthy", **health}, answers=(answer,))
+def answering(text, *, proves_nothing=False, state=HealthState.HEALTHY, note=""):
+    return Health(state, note, answers=(ProbeAnswer("health_url", text, proves_nothing),))
+
+
+def probes(*members):
+    """The notes about the healthy members, and about the others."""
+    return probe_notes(members, are_healthy=True), probe_notes(members, are_healthy=False)
 
 
 def unchecked(*members, **more):
@@ -77,7 +88,7 @@ def test_a_probe_that_passes_on_a_redirect_checks_nothing():
 
 
 def test_a_program_without_an_answer_yet_is_not_checked_unless_it_has_its_turn():
-    starting = {"evidence": "asked", "health": Health(state="unknown")}
+    starting = {"evidence": "asked", "health": Health(HealthState.UNKNOWN)}
     assert "not known yet" in unchecked(agent(**starting))[0]
     assert unchecked(agent(**starting, has_slot=True)) == []
 
@@ -89,8 +100,8 @@ def test_outdated_members_are_not_judged():
 
 def test_a_thousand_different_answers_make_a_few_notes():
     members = [agent(f"n{at}", health=answering(f"answer {at}")) for at in range(1000)]
-    *_, last = probes = assessed(members=members).probes
-    assert len(probes) == 5
+    *_, last = notes = probes(*members)[0]
+    assert len(notes) == 5
     assert last.text.endswith("and 990 more got other answers")
 
 
@@ -99,25 +110,24 @@ def test_a_thousand_different_answers_make_a_few_notes():
     [agent(health=answering("x", note="503")), agent(health=answering("x"), state="failed")],
 )
 def test_the_last_answer_of_a_failing_or_silent_member_is_no_good_sign(doubtful):
-    assessment = assessed(members=[doubtful])
-    assert (len(assessment.probes), len(assessment.failed_probes)) == (0, 1)
+    assert list(map(len, probes(doubtful))) == [0, 1]
 
 
 @pytest.mark.parametrize(
     ("state", "failing", "doubt"),
     [
-        ("suspected", (), "a may be unreachable"),
-        ("serving", ("a has failed its latest probe",), "a has failed its latest probe"),
+        ("suspected", {}, "a may be unreachable"),
+        ("serving", {"a": "a has failed its latest probe"}, "a has failed its latest probe"),
     ],
 )
 def test_a_doubt_follows_all_is_well(state, failing, doubt):
     verdict = assessed(members=[agent(state=state)], failing=failing).verdict
-    assert verdict.text == verdict.of_why == f"All is well, but {doubt}"
+    assert verdict.text == verdict.brief == f"All is well, but {doubt}"
 
 
 def test_all_is_well_counts_the_warnings_of_the_node():
-    why = Why(warnings=(Finding("warning", "gossip", "no answer"),), refused_notifications=("404",))
-    assert assess_answers(Upgrade(), None, why).verdict.text == "All is well, apart from 2 warnings"
+    findings = [Note("gossip", "no answer"), Note("notifications", "404")]
+    assert assessed(findings=findings).verdict.text == "All is well, apart from 2 warnings"
 
 
 @pytest.mark.parametrize(
@@ -133,29 +143,6 @@ def test_all_is_well_counts_the_warnings_of_the_node():
 )
 def test_a_member_gets_a_warning_unless_a_blocker_explains_its_state(state, blocker, is_warned_of):
     assert bool(assessed([blocker], members=[agent("b", state=state)]).warnings) == is_warned_of
-
-
-def outcome(*blockers, members=()):
-    upgrade = Upgrade(acting="1.0", last_rollout=DONE, blockers=blockers, now_ms=2000)
-    return assess_answers(upgrade, [agent(), *members], None, Goal("4.1")).outcome
-
-
-def test_a_finished_upgrade_succeeds_without_reservation():
-    assert outcome() == Outcome()
-
-
-def test_a_success_names_the_hold_even_behind_another_blocker():
-    said = f"the cluster acts at 1.0 and is not done: b has 1.0; {HOLD.evidence}"
-    assert outcome(OLDER, HOLD) == Outcome(reservations=(said,))
-
-
-def test_a_success_names_a_member_that_is_down():
-    assert outcome(members=[agent("b", state="away")]).reservations == ("b is away",)
-
-
-def test_a_success_gives_the_master_a_moment_but_does_not_wait_for_an_operator():
-    assert outcome(Blocker(code="converting", in_progress=True)).may_clear
-    assert not outcome(HOLD).may_clear
 
 
 @pytest.mark.parametrize(
@@ -183,9 +170,39 @@ def test_a_probe_that_gets_its_page_leaves_nothing_unchecked():
 
 
 def test_a_member_that_is_away_is_not_expected_to_know_its_health():
-    assert unchecked(agent(evidence="asked", health=Health(state="unknown"), state="away")) == []
+    assert (
+        unchecked(agent(evidence="asked", health=Health(HealthState.UNKNOWN), state="away")) == []
+    )
 
 
 def test_an_answer_is_no_good_sign_before_the_health_is_known():
-    assessment = assessed(members=[agent(health=answering("x", state="unknown"))])
-    assert (len(assessment.probes), len(assessment.failed_probes)) == (0, 1)
+    starting = agent(health=answering("x", state=HealthState.UNKNOWN))
+    assert list(map(len, probes(starting))) == [0, 1]
+
+
+def test_the_facts_come_from_one_snapshot():
+    seen = view(member("a", health=Health(HealthState.UNHEALTHY), health_since_ms=5), brought("b"))
+    facts = facts_of(ClusterReport((), True, NOW_MS, "", seen, NOW_MS, are_down(["b"])))
+    assert (facts.rollout.done, facts.rollout.total) == (1, 2)
+    assert [(one.name, one.state) for one in facts.members] == [("a", "unhealthy"), ("b", "failed")]
+    assert (facts.members[0].since_ms, facts.failing) == (5, {"a": "a is unhealthy"})
+
+
+def test_nothing_is_claimed_before_the_store_has_answered():
+    assert assess(ClusterReport((), False, 0, "", None, NOW_MS)).verdict.state is State.UNKNOWN
+
+
+def test_a_fault_that_blocks_no_upgrade_is_notified_by_its_age_and_only_while_it_lasts():
+    alarms, broken = Alarms(), assessed(members=[standing("a", "unhealthy")]).verdict
+    (first,), (later,) = alarms.causes(broken, [], 1000), alarms.causes(broken, [], 9000)
+    assert (later, first.since_ms, first.evidence) == (first, 1000, "a is unhealthy")
+    assert not list(new_blockers([first], {}, 10.0, 9000))
+    ((told, _),) = new_blockers([first], {}, 10.0, 11_000)
+    assert told.text.startswith("a is unhealthy; to do: peerupgrade why")
+    assert alarms.causes(assessed().verdict, [], 12_000) == []
+    assert alarms.causes(broken, [], 13_000)[0].since_ms == 13_000
+
+
+def test_a_fault_with_a_blocker_is_not_notified_twice():
+    fault = member_reasons.program_unhealthy(member("a", health=Health(HealthState.UNHEALTHY)))
+    assert Alarms().causes(assessed([fault]).verdict, [fault], 1000) == [fault]

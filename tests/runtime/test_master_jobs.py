@@ -7,9 +7,9 @@ from contextlib import suppress
 import pytest
 
 from peerupgrade import ConfigError, Node, Settings
-from peerupgrade.api.assessing import assess_answers
 from peerupgrade.api.metrics import metrics_text
 from peerupgrade.api.responses import cluster_response, upgrade_response, why_response
+from peerupgrade.core.assessment.assess import assess
 from peerupgrade.core.rollout.commands import StartTask
 from peerupgrade.testing import rolling
 from tests.support.guide import load
@@ -165,7 +165,7 @@ async def operators_view(node):
     return (
         [(job.name, job.state, job.node) for job in cluster.jobs],
         [warning.text for warning in why_response(report).warnings],
-        assess_answers(upgrade, None, None).verdict.shown_text,
+        assess(report).verdict.text,
         [line.removeprefix(WORKS) for line in metrics if line.startswith(WORKS)],
     )
 
@@ -201,9 +201,9 @@ async def test_an_upgrade_hides_no_failing_job_but_may_remove_one(cluster, faili
     await cluster.start("old", "1.0", with_jobs(set(), "x"), **USUAL)
     node = await cluster.start("new", "2.0", with_jobs(set(), "y", failing=failing), **USUAL)
     await cluster.advance(seconds=10)
-    upgrade = upgrade_response(await node.operations.report(), None)
-    assert upgrade.blockers
-    assert assess_answers(upgrade, None, None).verdict.brief.startswith(headline)
+    report = await node.operations.report()
+    assert report.blockers
+    assert assess(report).verdict.brief.startswith(headline)
 
 
 async def test_an_operator_sees_the_job_of_a_second_program(cluster):

@@ -6,6 +6,7 @@ from itertools import islice
 import pytest
 
 from peerupgrade.core.assessment import verdict
+from peerupgrade.core.assessment.values import State
 from peerupgrade.core.explain import missing_members, why
 from peerupgrade.core.model.ways import Act, If, Way
 from peerupgrade.core.rollout import offers
@@ -63,7 +64,7 @@ def test_looking_does_not_change_a_story():
         ("S64", offers, "_accepted", lambda _snapshot, way: way, 16),
         ("S65", missing_members, "_for_the_dead", lambda blocker: blocker, 189),
         ("S66", why, "with_caution", lambda blockers, *_: blockers, 0),
-        ("S67", verdict, "_DEGRADED", "In progress", 0),
+        ("S67", verdict, "_WORDS", verdict._WORDS | {State.DEGRADED: "In progress"}, 0),
     ],
 )
 def test_each_check_fails_without_its_rule(

@@ -8,9 +8,9 @@ The guide has the short form of `TABLE`, under "Ways out".
 import pytest
 
 from peerupgrade.adapters.memory_store import decisions
-from peerupgrade.api.node_view import ClusterReport
+from peerupgrade.api.outcome import Goal, outcome_of
 from peerupgrade.api.responses import upgrade_response
-from peerupgrade.api.rollout_goal import Goal, judge
+from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.explain.notifications import USUAL_EVENTS, new_changes
 from peerupgrade.core.explain.why import find_blockers, without_false_alarms
 from peerupgrade.core.messages.requests import SetFreezes, SetHold
@@ -163,7 +163,7 @@ class Cell(Rollouts):
     def exit_code(self):
         now_ms = self.cluster.store_now_ms
         report = ClusterReport(tuple(self.blockers()), True, now_ms, "", self.snapshot, now_ms)
-        verdict = judge(self.goal, upgrade_response(report, None))
+        verdict = outcome_of(self.goal, upgrade_response(report, None))
         return WAITS if verdict is None else 5 if verdict.failure else 0
 
     def notifications(self):

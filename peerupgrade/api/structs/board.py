@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from peerupgrade.api.structs.base import Freshness, Response
 from peerupgrade.api.structs.members import ExcludedMember, Member, Slot
-from peerupgrade.api.structs.status import Cluster, Finding, Why
+from peerupgrade.api.structs.status import Cluster, Concern, Finding, Why
 from peerupgrade.api.structs.upgrade import Upgrade
-from peerupgrade.core.model.ways import Way
+from peerupgrade.core.assessment.values import State
 
 
 class Headline(Response, frozen=True, kw_only=True):
@@ -15,7 +15,8 @@ class Headline(Response, frozen=True, kw_only=True):
     Attributes:
         state: `well`, `busy` (an upgrade is unfinished, and nothing is urgent), `urgent` or
             `unknown`.
-        shown_text: The text in the words of the command line and the live page.
+        verdict: The state of the verdict, which tells the kinds of `busy` apart.
+        shown_text: The same as `text`.
         stopped: Whether an aborted or rolled back rollout has left the upgrade unfinished.
     """
 
@@ -23,32 +24,7 @@ class Headline(Response, frozen=True, kw_only=True):
     text: str = ""
     shown_text: str = ""
     stopped: bool = False
-
-
-class Concern(Response, frozen=True, kw_only=True):
-    """A reason why an upgrade has not finished, merged for all nodes to which it applies.
-
-    Attributes:
-        code: The kind of reason.
-        evidence: What was observed.
-        remedy: What to do about it.
-        in_progress: Whether the cluster is working on it, and needs no operator.
-        urgent: Whether something has gone wrong, and an operator must act.
-        subjects: The names of the affected nodes, if there are any.
-        actions: The commands in the remedy that the live page can run.
-        ways: The remedy as values, the best first.
-    """
-
-    code: str = ""
-    subjects: tuple[str, ...] = ()
-    since: str | None = None
-    since_ms: int | None = None
-    evidence: str = ""
-    remedy: str = ""
-    in_progress: bool = False
-    urgent: bool = False
-    actions: tuple[str, ...] = ()
-    ways: tuple[Way, ...] = ()
+    verdict: State = State.UNKNOWN
 
 
 class Board(Freshness, frozen=True, kw_only=True):

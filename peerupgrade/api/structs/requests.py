@@ -499,6 +499,49 @@ class Downgrade(Request, frozen=True, kw_only=True):
     convert_back: bool = False
 
 
+class Rollback(Request, frozen=True, kw_only=True):
+    """The parameters of a rollback. The node chooses how the cluster goes back.
+
+    Attributes:
+        version: The release to return to. The default is the last good one.
+        now: Stop the running steps of a rollout instead of waiting for their end.
+        skip: The names of nodes on which nothing is installed.
+        strategy: The options for installing it, such as how many nodes may be down at a time.
+        convert_back: Convert records in newer formats back. One that would lose a field is parked.
+    """
+
+    version: VersionText | None = None
+    skip: tuple[Line, ...] = ()
+    strategy: StrategyChanges | None = None
+    now: bool = False
+    convert_back: bool = False
+
+
+class PlanRollback(Rollback, frozen=True, kw_only=True):
+    """A request to check what a rollback would do.
+
+    Attributes:
+        sample: With `convert_back`, how many records of each collection to convert as a trial. To
+            try all, give 0, and use `/v1/data/rehearse`.
+    """
+
+    sample: Annotated[int, Meta(ge=0, le=SAMPLE_MAX)] = SAMPLE
+
+
+class StartRollback(Rollback, frozen=True, kw_only=True):
+    """An order to return to an older release.
+
+    It needs the scope `admin`, unless it only rolls the running rollout back, without options.
+
+    Attributes:
+        lossy: With `convert_back`, the fields that records may lose, for each collection.
+    """
+
+    by: Line
+    reason: Text = ""
+    lossy: dict[Line, tuple[Line, ...]] = msgspec.field(default_factory=dict)
+
+
 class PlanDowngrade(Downgrade, frozen=True, kw_only=True):
     """A request to check whether the cluster can return to an older version.
 

@@ -6,6 +6,7 @@ from msgspec import field
 
 from peerupgrade.api.structs.base import Freshness, Response
 from peerupgrade.api.structs.conversion import CollectionProgress, StepProgress
+from peerupgrade.core.assessment.values import State
 from peerupgrade.core.model.ways import Way
 
 
@@ -234,6 +235,7 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
         partitions: The number of parts into which the shared data is split.
         repartition: The change of that number, while one is in progress.
         rollout_id: The id of the rollout that runs, or that a requested downgrade will begin.
+        store_identity: The id of the store's server. One with a copy of the data has another.
     """
 
     generation: str = ""
@@ -262,6 +264,12 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
     repartition: Repartition | None = None
     rollout_id: str | None = None
     holds: tuple[Hold, ...] = ()
+    store_identity: str = ""
+
+    @property
+    def lowered_to(self) -> str:
+        """The version of the latest order to go back, for a response that follows such an order."""
+        return self.downgrade.version if self.downgrade is not None else self.acting or ""
 
 
 class Released(ClusterRecord, frozen=True, kw_only=True):
@@ -338,6 +346,94 @@ class MasterJob(Response, frozen=True, kw_only=True):
     note: str = ""
 
 
+class Finding(Response, frozen=True):
+    """The result of one check of `peerupgrade doctor`.
+
+    Attributes:
+        level: `ok`, `warning` or `error`.
+    """
+
+    level: str = ""
+    subject: str = ""
+    text: str = ""
+    hint: str = ""
+
+
+class Concern(Response, frozen=True, kw_only=True):
+    """A reason why an upgrade has not finished, merged for all nodes to which it applies.
+
+    Attributes:
+        code: The kind of reason.
+        evidence: What was observed.
+        remedy: What to do about it.
+        in_progress: Whether the cluster is working on it, and needs no operator.
+        urgent: Whether something has gone wrong, and an operator must act.
+        is_fault: Whether something is wrong, even if it may pass.
+        subjects: The names of the affected nodes, if there are any.
+        actions: The commands in the remedy that the live page can run.
+        ways: The remedy as values, the best first.
+    """
+
+    code: str = ""
+    subjects: tuple[str, ...] = ()
+    since: str | None = None
+    since_ms: int | None = None
+    evidence: str = ""
+    remedy: str = ""
+    in_progress: bool = False
+    urgent: bool = False
+    actions: tuple[str, ...] = ()
+    ways: tuple[Way, ...] = ()
+    is_fault: bool = False
+
+
+class Verdict(Response, frozen=True, kw_only=True):
+    """Whether an operator must act.
+
+    Attributes:
+        state: `well`; `in_progress` if waiting suffices; `waiting` if the upgrade needs an operator
+            to go on; `stopped` if an abort or a rollback has left it unfinished; `degraded` if a
+            program fails meanwhile; `action_needed`; or `unknown`.
+        text: The verdict with its evidence, as `peerupgrade status` shows it.
+        brief: The same for screens that list the blockers below it.
+        evidence: What keeps the cluster from being well; otherwise empty.
+        stopped: Whether an abort or a rollback has left the upgrade unfinished, whatever the state.
+    """
+
+    state: State = State.UNKNOWN
+    text: str = ""
+    brief: str = ""
+    evidence: str = ""
+    stopped: bool = False
+
+
+class Note(Response, frozen=True, kw_only=True):
+    """A fact for operators about a `subject`, such as a node, with a `hint` on what to do."""
+
+    subject: str = ""
+    text: str = ""
+    hint: str = ""
+
+
+class Assessment(Response, frozen=True, kw_only=True):
+    """What every screen says about the cluster. The node makes it from the state in its response.
+
+    Attributes:
+        blockers: Why the upgrade has not finished, merged across nodes, the most urgent first.
+        warnings: What is wrong or in doubt, but blocks nothing.
+        problems: The blockers that are faults, followed by the warnings.
+        unchecked: What nothing has checked, such as which release a program runs.
+        programs: The programs of the members with generated names that the other fields name.
+    """
+
+    verdict: Verdict = Verdict()
+    blockers: tuple[Concern, ...] = ()
+    warnings: tuple[Note, ...] = ()
+    problems: tuple[Note, ...] = ()
+    unchecked: tuple[Note, ...] = ()
+    programs: tuple[Note, ...] = ()
+
+
 class Cluster(ClusterRecord, frozen=True, kw_only=True):
     """The state of the cluster, with a summary of its members, its data and why an upgrade waits.
 
@@ -352,6 +448,7 @@ class Cluster(ClusterRecord, frozen=True, kw_only=True):
         jobs: The master jobs of the members.
         blocker_count: The number of reasons why the upgrade has not finished.
         unchecked: What nothing has checked, such as which release a program runs.
+        assessment: The verdict on the cluster; null from a node with 0.6.0.
     """
 
     answered_by: str = ""
@@ -364,6 +461,7 @@ class Cluster(ClusterRecord, frozen=True, kw_only=True):
     jobs: tuple[MasterJob, ...] = ()
     blocker_count: int | None = None
     unchecked: tuple[Finding, ...] = ()
+    assessment: Assessment | None = None
 
 
 class Blocker(Response, frozen=True, kw_only=True):
@@ -393,6 +491,11 @@ class Blocker(Response, frozen=True, kw_only=True):
     ways: tuple[Way, ...] = ()
     plural: str = ""
 
+    @property
+    def is_urgent(self) -> bool:
+        """The field `urgent` under its name in the core, which groups these blockers, too."""
+        return self.urgent
+
 
 class Why(Freshness, frozen=True, kw_only=True):
     """Why an upgrade has not finished.
@@ -403,12 +506,14 @@ class Why(Freshness, frozen=True, kw_only=True):
             has refused. Operators may have missed these notifications.
         warnings: Problems that block nothing, such as a node that only gossip does not reach.
         unchecked: What nothing has checked, such as which release a program runs.
+        assessment: The verdict on the cluster; null from a node with 0.6.0.
     """
 
     blockers: tuple[Blocker, ...] | None = None
     refused_notifications: tuple[str, ...] = ()
     warnings: tuple[Finding, ...] = ()
     unchecked: tuple[Finding, ...] = ()
+    assessment: Assessment | None = None
 
 
 class HistoryEntry(Response, frozen=True, kw_only=True):
@@ -546,19 +651,6 @@ class Event(Response, frozen=True, kw_only=True):
     detail: str = ""
     revision: int = 0
     sentence: str = ""
-
-
-class Finding(Response, frozen=True):
-    """The result of one check of `peerupgrade doctor`.
-
-    Attributes:
-        level: `ok`, `warning` or `error`.
-    """
-
-    level: str = ""
-    subject: str = ""
-    text: str = ""
-    hint: str = ""
 
 
 class Doctor(Response, frozen=True, kw_only=True):

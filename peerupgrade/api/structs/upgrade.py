@@ -6,7 +6,7 @@ from msgspec import field
 
 from peerupgrade.api.structs.base import Freshness, Response
 from peerupgrade.api.structs.conversion import BackConversion, CollectionRehearsal
-from peerupgrade.api.structs.status import Blocker, Finding, Health, Hold
+from peerupgrade.api.structs.status import Assessment, Blocker, ClusterRecord, Finding, Health, Hold
 from peerupgrade.api.structs.strategy import StrategyOptions
 from peerupgrade.core.model.rollout_kinds import (
     RolloutKind,
@@ -164,6 +164,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
         failing: One clause for each member that is in service although its program fails.
         converting_back_from: The version from whose formats records are being converted back.
         unchecked: What nothing has checked, such as which release a program runs.
+        assessment: The verdict on the cluster; null from a node with 0.6.0.
     """
 
     acting: str | None = None
@@ -182,6 +183,12 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     rollback_to: str | None = None
     converting_back_from: str | None = None
     unchecked: tuple[Finding, ...] = ()
+    assessment: Assessment | None = None
+
+    @property
+    def is_outdated(self) -> bool:
+        """True if the store has not answered, or may have lost writes."""
+        return self.live is False or self.verified is False
 
 
 class TimelinePart(Response, frozen=True, kw_only=True):
@@ -439,6 +446,33 @@ class DowngradePlan(Freshness, frozen=True, kw_only=True):
     repeats: AcceptedRollout | None = None
     conversions: tuple[BackConversion, ...] = ()
     open_jobs: tuple[OpenJobs, ...] = ()
+
+
+class RollbackPlan(DowngradePlan, frozen=True, kw_only=True):
+    """What a rollback would do. The node chooses that by the state of the cluster.
+
+    Attributes:
+        installs: Whether a rollout would install `version`. If all newer members are ephemeral,
+            only the acting version would fall.
+        is_lowered: Whether an earlier order has done the latter already, or has asked for it.
+    """
+
+    installs: bool = True
+    is_lowered: bool = False
+
+
+class GoingBack(ClusterRecord, frozen=True, kw_only=True):
+    """The state of the cluster once it has accepted an order to return to an older version.
+
+    Attributes:
+        installs: Whether the rollout `rollout_id` installs that version.
+        rolls_back: Whether that is the rollout of the newer release, which now goes backwards.
+        is_repeated: Whether an earlier order has done the same, so that nothing has changed.
+    """
+
+    installs: bool = False
+    rolls_back: bool = False
+    is_repeated: bool = False
 
 
 class Admission(Response, frozen=True, kw_only=True):

@@ -2,30 +2,24 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
-from contextlib import nullcontext
 from typing import Annotated
 
 from cyclopts import Parameter
 
-from peerupgrade.api.assessing import seen_in
 from peerupgrade.api.client import Client
-from peerupgrade.api.structs.requests import HISTORY_PAGE_MAX
-from peerupgrade.api.structs.status import Cluster, ClusterRecord
-from peerupgrade.api.structs.upgrade import DowngradePlan
+from peerupgrade.api.structs.upgrade import DowngradePlan, GoingBack
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.change import open_jobs, previews
+from peerupgrade.cli.change.lowering import stand_in_master, wait_for_lowering
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, Reason, author, flag, option
-from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect, next_poll
-from peerupgrade.cli.options.versions import is_same_version
+from peerupgrade.cli.options.target import DEFAULT, Target, choose_for_verdict, connect
 from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.show import print_item, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.core.assessment.outcome import stuck_conversion
+from peerupgrade.cli.terminal.waiting import NodeWait
 from peerupgrade.core.model.names import names_in_prose
-from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
 
 _Version = Annotated[str, Parameter(help="Acting version to return to.")]
@@ -34,8 +28,6 @@ Lossy = Annotated[
     tuple[str, ...],
     option("COLLECTION:FIELD that records may lose in that conversion; repeat it for several."),
 ]
-_PROGRESS_S = 2.0
-_HISTORY_PAGES = (100, HISTORY_PAGE_MAX)
 
 
 @command("downgrade plan", responds="plan_downgrade")
@@ -138,42 +130,56 @@ async def start(
         peerupgrade downgrade start 1.0 --reason "2.0 is slow" --wait
         peerupgrade downgrade start 1.0 --convert-back --wait
     """
-    chosen = choose(target)
+    chosen = choose_for_verdict(target)
     client = chosen.client
-    cluster = await client.cluster()
-    if await has_requested(client, cluster, version):
-        requested: ClusterRecord = cluster
-    elif await has_gone_back(client, cluster, version):
-        return await _repeat(client, cluster, target, wait=wait)
-    else:
-        if convert_back and not (target.as_json or await _passes_trial(client, version, lossy)):
+    await client.cluster()  # refuses a node whose downgrade could not be followed
+    if convert_back and not (target.as_json or await _passes_trial(client, version, lossy)):
+        return ExitCode.NOT_SETTLED
+    order = await client.start_downgrade(
+        version=version,
+        by=author(by),
+        reason=reason,
+        convert_back=convert_back,
+        **previews.lossy_argument(lossy),
+    )
+    version, master = order.lowered_to, stand_in_master(chosen)
+    has_waited = wait or master is not None
+    if has_waited:
+        waiting = NodeWait(target, client)
+        failure = await wait_for_lowering(waiting, version, until_it_serves=True, master=master)
+        failure = failure or (await open_jobs.wait_failure(waiting, version) if wait else "")
+        client = waiting.client
+        if failure:
+            target.printed_json(client)
+            print_message(failure)  # the JSON does not say why the release must not be deployed
             return ExitCode.NOT_SETTLED
-        requested = await client.start_downgrade(
-            version=version,
-            by=author(by),
-            reason=reason,
-            convert_back=convert_back,
-            **previews.lossy_argument(lossy),
+    told = await open_jobs.warn(client, version)
+    target.print_outcome(client, _result(order, convert_back=convert_back, has_waited=has_waited))
+    if has_waited:
+        await print_problems(client, told)
+    return ExitCode.OK
+
+
+def _result(order: GoingBack, *, convert_back: bool, has_waited: bool) -> str:
+    """Say what the command has achieved, and what the operator must do next."""
+    version, is_lowered = order.lowered_to, order.is_repeated and order.downgrade is None
+    converts = order.converting_back_from is not None if is_lowered else convert_back
+    if has_waited and converts:
+        return (
+            f"all nodes operate at {version}, and the acting version is held. Now deploy {version},"
+            " and only then end the hold with peerupgrade release"
         )
-    temporary_master = chosen.visitor.temporary_master() if chosen.visitor is not None else None
-    if not wait and temporary_master is None:
-        message = f"the downgrade to {version} is requested; the master decides in a moment"
-        if convert_back:
-            message += f". Deploy {version} only after the conversion; see peerupgrade data show"
-        await open_jobs.warn(client, version)
-        target.print_outcome(client, message)
-        return ExitCode.OK
-    # If no node runs that could decide, this command is the master until the end.
-    async with temporary_master or nullcontext():
-        if await is_lowered(client, requested.downgrades, settled=True):
-            # The cluster may spell the version differently.
-            lowered_to = requested.downgrade.version if requested.downgrade else version
-            return await _finish(
-                client, lowered_to, target, convert_back=convert_back, for_jobs=wait
-            )
-    if not target.printed_json(client):
-        await print_refusal(client)
-    return ExitCode.NOT_SETTLED
+    if is_lowered:
+        result = f"nothing was changed: the cluster has gone back to {version} already"
+    elif has_waited:
+        result = f"all nodes operate at {version}, and the acting version is held"
+    else:
+        result = f"the downgrade to {version} is requested; the master decides in a moment"
+    if converts:
+        return f"{result}. Deploy {version} only after the conversion; see peerupgrade data show"
+    if is_lowered and order.holds:
+        return f"{result}. Once {version} is deployed, end the hold with peerupgrade release"
+    return result
 
 
 async def _passes_trial(client: Client, version: str, lossy: Sequence[str]) -> bool:
@@ -183,100 +189,6 @@ async def _passes_trial(client: Client, version: str, lossy: Sequence[str]) -> b
     passes = tried.obstacles == untried.obstacles  # the request itself is refused for those
     (_print_conversions if passes else _print)(tried)
     return passes
-
-
-async def has_requested(client: Client, cluster: Cluster, version: str) -> bool:
-    """True if this very downgrade awaits the master's decision."""
-    asked = cluster.downgrade if cluster.live is not False else None
-    return asked is not None and await is_same_version(client, asked.version, version)
-
-
-async def has_gone_back(client: Client, cluster: Cluster, version: str) -> bool:
-    """True if a downgrade has made this the acting version, and it is not about to rise again."""
-    if cluster.live is False or cluster.verified is False or cluster.downgrade is not None:
-        return False
-    if not (cluster.acting and await is_same_version(client, cluster.acting, version)):
-        return False
-    if cluster.converting_back_from is not None:
-        return True
-    may_rise = cluster.hold is None and (cluster.upgrade or cluster.raising_to) is not None
-    if may_rise or not cluster.downgrades:
-        return False
-    # The cluster may have risen to this version after a downgrade, which only its history shows.
-    for count in _HISTORY_PAGES:
-        for entry in (await client.history(count=count)).entries:
-            if entry.before != entry.after:
-                return entry.kind == DecisionKind.LOWERED
-    return False
-
-
-async def _repeat(client: Client, cluster: Cluster, target: Target, *, wait: bool) -> int:
-    """Answer the repetition of a downgrade that has lowered the acting version already."""
-    version, converts = plain(cluster.acting), cluster.converting_back_from is not None
-    if wait and (converts or cluster.settled is False):
-        if not converts:
-            await is_lowered(client, cluster.downgrades - 1, settled=True)
-        return await _finish(
-            client, cluster.acting or "", target, convert_back=converts, for_jobs=True
-        )
-    if wait and (failure := await open_jobs.wait_failure(client, cluster.acting or "")):
-        await client.cluster()  # --json prints the latest response
-        return _fail(client, target, failure)
-    message = f"nothing was changed: the cluster has gone back to {version} already"
-    if converts:
-        message += f". Deploy {version} only after the conversion; see peerupgrade data show"
-    elif cluster.hold is not None:
-        message += f". Once {version} is deployed, end the hold with peerupgrade release"
-    await client.cluster()  # --json prints the latest response
-    told = await open_jobs.warn(client, cluster.acting or "")
-    target.print_outcome(client, message)
-    if wait:
-        await print_problems(client, told)
-    return ExitCode.OK
-
-
-async def _finish(
-    client: Client, version: str, target: Target, *, convert_back: bool, for_jobs: bool
-) -> int:
-    """Print the outcome of a downgrade, once its records are converted back."""
-    failure = await conversion_failure(client, version) if convert_back else ""
-    if for_jobs and not failure:
-        failure = await open_jobs.wait_failure(client, version)
-    if failure:
-        return _fail(client, target, failure)
-    told = await open_jobs.warn(client, version)
-    success = f"all nodes operate at {version}, and the acting version is held"
-    if convert_back:
-        success += f". Now deploy {version}, and only then end the hold with peerupgrade release"
-    target.print_outcome(client, success)
-    await print_problems(client, told)
-    return ExitCode.OK
-
-
-def _fail(client: Client, target: Target, failure: str) -> int:
-    """Print why the older release must not be deployed yet, which the JSON does not say."""
-    target.printed_json(client)
-    print_message(failure)
-    return ExitCode.NOT_SETTLED
-
-
-async def conversion_failure(client: Client, version: str) -> str:
-    """Wait while records are converted back, and return why that has not succeeded, or ""."""
-    cluster = await client.cluster()
-    shown_s = time.monotonic()
-    while cluster.converting_back_from or cluster.live is False or cluster.verified is False:
-        if time.monotonic() >= shown_s + _PROGRESS_S:
-            shown_s, upgrade = time.monotonic(), await client.upgrade()
-            if stuck := stuck_conversion(seen_in(upgrade)):
-                await client.cluster()  # --json prints the latest response
-                return f"{plain(stuck.evidence)}. To do: {plain(stuck.remedy)}"
-            for blocker in upgrade.blockers[:1]:
-                print_message(plain(blocker.evidence))
-        await next_poll()
-        cluster = await client.cluster()
-    if cluster.acting != version:
-        return f"the conversion was aborted, and the cluster acts at {plain(cluster.acting)} again"
-    return ""
 
 
 def _print_conversions(plan: DowngradePlan) -> None:
@@ -297,29 +209,3 @@ def conversion_lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
         yield name, f"{records} to convert back to format {plain(one.format)}"
         for line in previews.trial_lines(one, plain(plan.version)):
             yield "", line
-
-
-async def print_refusal(client: Client) -> None:
-    """Print why the master has refused a downgrade, as recorded in the cluster's history."""
-    entries = (await client.history()).entries
-    why = next(
-        (entry.inputs for entry in entries if entry.kind == DecisionKind.DOWNGRADE_REFUSED), ""
-    )
-    print_message(f"the master refused the downgrade: {why or 'see peerupgrade history'}")
-
-
-async def is_lowered(client: Client, downgrades: int, *, settled: bool) -> bool:
-    """Wait for the master's decision about a downgrade; return False if it was refused.
-
-    `downgrades` is the cluster's count before the request. With `settled`, this also waits until
-    all members have confirmed the lower version.
-    """
-    while True:
-        cluster = await client.cluster()
-        lowered = cluster.downgrades > downgrades
-        over = not settled or cluster.settled is not False
-        if not lowered:
-            over = cluster.downgrade is None
-        if cluster.live is not False and over:
-            return lowered
-        await next_poll()

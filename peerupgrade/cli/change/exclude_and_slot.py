@@ -12,9 +12,10 @@ from cyclopts.validators import Number
 from peerupgrade.cli.change.each_node import send_for
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, author, flag
-from peerupgrade.cli.options.target import DEFAULT, NodeName, NodeNames, Target, connect, next_poll
+from peerupgrade.cli.options.target import DEFAULT, NodeName, NodeNames, Target, connect
 from peerupgrade.cli.terminal.show import print_message
-from peerupgrade.errors import ConfigError, RefusedError
+from peerupgrade.cli.terminal.waiting import Wait
+from peerupgrade.errors import ConfigError, NotFoundError, RefusedError
 
 _TEMPORARY = ("budget_spent", "slot_taken", "slot_in_use", "unverified")
 
@@ -128,16 +129,21 @@ async def return_slot(
 
 async def _granted(request: Callable[[], Awaitable[object]], *, wait: bool) -> None:
     """Send a request; with `wait`, repeat it while it is refused for a temporary reason."""
-    reported = ""
-    while True:
+    waiting, gone = Wait(), list[NotFoundError]()
+
+    async def look() -> bool | None:
         try:
             await request()
         except RefusedError as refusal:
             if not wait or refusal.rule not in _TEMPORARY:
                 raise
-            if str(refusal) != reported:
-                reported = str(refusal)
-                print_message(f"waiting: {reported}")
-        else:
-            return
-        await next_poll()
+            waiting.report(f"waiting: {refusal}")
+            return None
+        except NotFoundError as error:  # the member is gone, which no wait changes
+            gone.append(error)
+        return True
+
+    if not await look():  # a wrong address is no reason to wait
+        await waiting.until(look)
+    if gone:
+        raise gone[0]

@@ -11,10 +11,10 @@ from cyclopts import Parameter
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.fleet.clusters import Fleet, FleetState, read_cluster, read_fleet
 from peerupgrade.cli.fleet.rolling import Order, roll_fleet
-from peerupgrade.cli.options.common import By, NotedReason, author
+from peerupgrade.cli.options.common import By, NotedReason, author, option
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
 from peerupgrade.cli.options.target import Output
-from peerupgrade.cli.terminal.show import print_message, print_table, print_value
+from peerupgrade.cli.terminal.show import print_table, print_value
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode
 
@@ -29,6 +29,7 @@ async def start(
     *,
     file: _File = _DEFAULT,
     chosen: ChosenStrategy = AS_IT_IS,
+    skip: Annotated[tuple[str, ...], option("Cluster to leave out. Can be repeated.")] = (),
     reason: NotedReason = "",
     by: By = None,
     output: Output = "table",
@@ -36,15 +37,16 @@ async def start(
     """Upgrade one cluster after the other, and stop at the first that needs you.
 
     Each cluster is upgraded node by node, as with `upgrade start`, and must run the version for a
-    while before the next one follows. Repeat the command after an interruption: it continues where
-    it stopped.
+    while before the next one follows. The command stops with exit code 3 if `peerupgrade status`
+    says that an upgraded cluster needs an operator. Repeat it after the repair or an interruption:
+    it continues where it stopped. With --skip, it neither upgrades nor waits for that cluster.
 
     Examples:
         peerupgrade fleet start 2.0 --file fleet.toml --bake 1h
     """
     fleet = read_fleet(file)
     order = Order(version, author(by), reason, chosen.given())
-    await roll_fleet(fleet, order, lambda name, what: print_message(f"{name}: {what}"))
+    await roll_fleet(fleet.without(skip), order)
     return await _show(fleet, output)
 
 

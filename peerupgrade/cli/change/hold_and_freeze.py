@@ -87,15 +87,17 @@ async def release(
     """
     client, caller = connect(target), author(by)
     before = await client.cluster()
-    owner = owner or caller  # without an owner, a node of 0.6.0 may end the holds of everybody
+    if before.assessment is None:  # without an owner, 0.6.0 may end the holds of everybody
+        signed = (one.by for one in before.holds if one.by.startswith(f"{caller} ("))
+        owner = owner or next(signed, caller)  # a node appends the name of the token
     try:
         cluster: ClusterRecord = await client.release(by=caller, reason=reason, owner=owner)
     except RefusedError as refusal:
         if refusal.rule != Rule.NO_HOLD:  # which is how 0.6.0 says that nothing was released
             raise
         cluster = await client.cluster()
-    released = [one for one in before.holds if one.by == owner]
-    target.print_outcome(client, release_text(owner, len(released)))
+    released = [one for one in before.holds if one not in cluster.holds]
+    target.print_outcome(client, release_text(owner or caller, len(released)))
     _print_ended(released, cluster)
     _print_remaining(target, cluster.holds)
     is_still_held = bool(cluster.holds) and not released

@@ -8,7 +8,6 @@ incident cannot wait for next week.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from math import inf
@@ -18,12 +17,12 @@ from peerupgrade.api.structs.upgrade import DowngradePlan, OpenJobs
 from peerupgrade.cli.options.versions import is_newer
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import plain
+from peerupgrade.cli.terminal.waiting import NodeWait
 from peerupgrade.errors import UnavailableError
 
-_COUNT_S = 1.0
 # A worker needs a moment to announce itself, and the last job may be just about to end.
-_COUNTS_WITHOUT_WORKER = 4
-_COUNTS_WITHOUT_PROGRESS = 10
+_COUNTS_WITHOUT_WORKER = 7
+_COUNTS_WITHOUT_PROGRESS = 20
 
 
 def warnings_in(plan: DowngradePlan) -> list[str]:
@@ -42,53 +41,67 @@ async def warn(client: Client, version: str) -> str:
     return " ".join(lines)
 
 
-async def wait_failure(client: Client, version: str) -> str:
+async def wait_failure(wait: NodeWait, version: str) -> str:
     """Wait until no job newer than `version` is due; return why that has not happened, or ""."""
-    received = client.received
+    received = wait.client.received
     try:
-        return await _wait(client, version)
+        return await wait.asking(_DueJobs(version).look)
     finally:
-        client.received = received  # --json prints it
+        wait.client.received = received  # --json prints it
 
 
-async def _wait(client: Client, version: str) -> str:
-    shown: list[str] = []
-    counts_without_worker = counts_without_progress = 0
-    fewest = inf
-    while True:
-        if (plan := await _trusted_plan(client, version)) is not None:
-            # If the version has risen again, newer jobs are being sent again.
-            if plan.lowers and await is_newer(client, plan.acting or "", version):
-                return f"the cluster acts at {plain(plan.acting)} now; do not deploy {version}"
-            if not (due := awaited(plan.open_jobs)):
-                break
-            stranded = [one for one in due if not one.has_workers]
-            counts_without_worker = counts_without_worker + 1 if stranded else 0
-            if counts_without_worker >= _COUNTS_WITHOUT_WORKER:
-                return f"the cluster acts at {plain(plan.acting)}, but {plain(stranded[0].warning)}"
-            # The remedies are told once, and the numbers whenever they change.
-            counts = [one.evidence for one in due]
-            if counts != shown and not stranded:
-                for text in counts if shown else [one.warning for one in due]:
-                    print_message(f"waiting: {plain(text)}")
-                shown = counts
-            left = sum(one.jobs if one.due is None else one.due for one in due)
-            counts_without_progress = 0 if left < fewest else counts_without_progress + 1
-            fewest = min(fewest, left)
-            if counts_without_progress == _COUNTS_WITHOUT_PROGRESS:
+class _DueJobs:
+    """Counts the due jobs that are newer than a version, and reports how that number changes."""
+
+    def __init__(self, version: str) -> None:
+        self._version = version
+        self._shown: list[str] = []
+        self._counts_without_worker = self._counts_without_progress = 0
+        self._fewest = inf
+
+    async def look(self, client: Client) -> str | None:
+        """Return "" if none is left, or why waiting is useless; None to count again."""
+        version = self._version
+        if (plan := await _trusted_plan(client, version)) is None:
+            return None
+        # If the version has risen again, newer jobs are being sent again.
+        if plan.lowers and await is_newer(client, plan.acting or "", version):
+            return f"the cluster acts at {plain(plan.acting)} now; do not deploy {version}"
+        if not (due := awaited(plan.open_jobs)):
+            if self._shown:
                 print_message(
-                    "the number of due jobs does not fall. If a job keeps sending further ones,"
-                    f" this wait never ends. In that case, interrupt it and deploy {version}; its"
-                    " workers put back the jobs that they cannot run, except in FastStream"
+                    f"no job newer than {version} is due any more. A backlog does not know whether"
+                    " a job has succeeded, so check the workers' logs for failures"
                 )
-                fewest = 0  # this is said only once
-        await asyncio.sleep(_COUNT_S)
-    if shown:
-        print_message(
-            f"no job newer than {version} is due any more. A backlog does not know whether a job"
-            " has succeeded, so check the workers' logs for failures"
-        )
-    return ""
+            return ""
+        stranded = [one for one in due if not one.has_workers]
+        self._counts_without_worker = self._counts_without_worker + 1 if stranded else 0
+        if self._counts_without_worker >= _COUNTS_WITHOUT_WORKER:
+            return f"the cluster acts at {plain(plan.acting)}, but {plain(stranded[0].warning)}"
+        if not stranded:
+            self._print_counts(due)
+        self._check_progress(sum(one.jobs if one.due is None else one.due for one in due))
+        return None
+
+    def _print_counts(self, due: Sequence[OpenJobs]) -> None:
+        """Print the remedies once, and the numbers whenever they change."""
+        counts = [one.evidence for one in due]
+        if counts != self._shown:
+            for text in counts if self._shown else [one.warning for one in due]:
+                print_message(f"waiting: {plain(text)}")
+            self._shown = counts
+
+    def _check_progress(self, left: int) -> None:
+        has_fallen = left < self._fewest
+        self._counts_without_progress = 0 if has_fallen else self._counts_without_progress + 1
+        self._fewest = min(self._fewest, left)
+        if self._counts_without_progress == _COUNTS_WITHOUT_PROGRESS:
+            print_message(
+                "the number of due jobs does not fall. If a job keeps sending further ones, this"
+                f" wait never ends. In that case, interrupt it and deploy {self._version}; its"
+                " workers put back the jobs that they cannot run, except in FastStream"
+            )
+            self._fewest = 0  # this is said only once
 
 
 async def _trusted_plan(client: Client, version: str) -> DowngradePlan | None:

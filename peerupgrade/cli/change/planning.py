@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from msgspec.json import decode, encode
 from msgspec.structs import replace
 
+from peerupgrade.api.structs.status import Assessment
 from peerupgrade.api.structs.upgrade import UpgradePlan
 from peerupgrade.cli.options.strategy import ChosenStrategy
 from peerupgrade.cli.options.target import ChosenNode
 from peerupgrade.cli.terminal.assessment import warning_lines
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.core.assessment.assess import Assessment
 
 
 async def ask_for_plan(

@@ -103,7 +103,7 @@ def lossy_by_collection(lossy: Sequence[str]) -> dict[str, tuple[str, ...]]:
 
 
 def lossy_argument(lossy: Sequence[str]) -> dict[str, Any]:
-    """Return the argument for `start_downgrade`; none without a loss, so any node can take it."""
+    """Return the argument for an order; none without a loss, so any node can take it."""
     return {"lossy": lossy_by_collection(lossy)} if lossy else {}
 
 

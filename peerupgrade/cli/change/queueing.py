@@ -8,24 +8,22 @@ a start could amount to a rollback, nor a release that it has just seen being re
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from datetime import timedelta
 
-from peerupgrade.api.assessing import seen_in
 from peerupgrade.api.client import Client
-from peerupgrade.api.rollout_goal import Goal, judge
+from peerupgrade.api.outcome import Goal, outcome_of
 from peerupgrade.api.structs.upgrade import Rollout, Upgrade
-from peerupgrade.cli.options.target import Target, connect, next_poll
+from peerupgrade.cli.options.target import Target
 from peerupgrade.cli.options.versions import is_newer, is_same_build
 from peerupgrade.cli.terminal import rollout_progress
-from peerupgrade.cli.terminal.show import Outage, print_message
+from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.core.assessment.outcome import is_outdated
+from peerupgrade.cli.terminal.waiting import NodeWait
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.errors import NotFoundError, RefusedError, UnavailableError
+from peerupgrade.errors import RefusedError
 
 _UNDONE = (RolloutOutcome.ABORTED, RolloutOutcome.ROLLED_BACK)
 
@@ -33,18 +31,17 @@ _UNDONE = (RolloutOutcome.ABORTED, RolloutOutcome.ROLLED_BACK)
 class Queue:
     """The wait of one command that wants to roll out `version` within `timeout`."""
 
-    def __init__(self, target: Target, version: str, timeout: timedelta | None) -> None:
+    def __init__(
+        self, target: Target, client: Client, version: str, timeout: timedelta | None
+    ) -> None:
         self._target, self._version = target, version
-        self._ends_s = None if timeout is None else time.monotonic() + timeout.total_seconds()
+        self._wait = NodeWait(target, client, timeout)
         self._awaited: Rollout | None = None
-        self._reported = ""
 
     @property
     def time_left(self) -> timedelta | None:
         """What remains of the timeout; None if there is none."""
-        if self._ends_s is None:
-            return None
-        return timedelta(seconds=max(0.0, self._ends_s - time.monotonic()))
+        return self._wait.time_left
 
     async def wait(self, is_same: Callable[[Rollout], bool]) -> bool:
         """Wait until no rollout runs but one that `is_same`; return False if the time is over.
@@ -52,39 +49,32 @@ class Queue:
         Raises:
             RefusedError: A start would undo what others have done.
         """
-        client, outage = connect(self._target), Outage()
-        upgrade = await client.upgrade()
-        while True:
+
+        async def look(client: Client) -> bool | None:
+            upgrade = await client.upgrade()
             if upgrade.rollout is not None and is_same(upgrade.rollout):
                 return True
-            if not await self._is_busy(client, upgrade):
-                await self._check_nothing_newer(client)
-                return True
-            while True:
-                if self.time_left == timedelta(0):
-                    self._give_up(client)
-                    return False
-                await next_poll()
-                try:
-                    latest = connect(self._target)
-                    client, upgrade = latest, await latest.upgrade()
-                # The answering node may be restarting for its own upgrade.
-                except (NotFoundError, UnavailableError) as error:
-                    outage.report(error)
-                else:
-                    outage.end()
-                    break
+            if await self._is_busy(client, upgrade):
+                return None
+            await self._check_nothing_newer(client)
+            return True
+
+        try:
+            return await self._wait.asking(look)
+        except TimeoutError:
+            self._give_up()
+            return False
 
     async def _is_busy(self, client: Client, upgrade: Upgrade) -> bool:
         """True while another rollout is in the way, whose progress is then printed."""
         awaited, running = self._awaited, upgrade.rollout
-        if is_outdated(seen_in(upgrade)):
+        if upgrade.is_outdated:
             return awaited is not None  # otherwise the start itself says what is wrong
         if awaited is not None and (running is None or running.id != awaited.id):
             await self._check_not_removed(client, awaited, upgrade)
         if running is None:
             # Its owner still waits for the switch, and may yet have to roll it back.
-            return awaited is not None and judge(Goal(awaited.id), upgrade) is None
+            return awaited is not None and outcome_of(Goal(awaited.id), upgrade) is None
         if awaited is None or running.id != awaited.id:
             print_message(f"waiting for {_title(running)}")
         elif running.kind is RolloutKind.DOWNGRADE:
@@ -100,15 +90,13 @@ class Queue:
                 f"that rollout is paused: {pause.reason}. This command waits until it is resumed"
                 " or ended; see peerupgrade why"
             )
-        if text != self._reported:
-            print_message(text)
-        self._reported = text
+        self._wait.report(text)
 
-    def _give_up(self, client: Client) -> None:
-        self._target.printed_json(client)
-        assert self._awaited is not None
+    def _give_up(self) -> None:
+        self._target.printed_json(self._wait.client)
+        awaited = _title(self._awaited) if self._awaited is not None else "an answer"
         print_message(
-            f"the time of --timeout is over while waiting for {_title(self._awaited)}, so the"
+            f"the time of --timeout is over while waiting for {awaited}, so the"
             f" rollout to {self._version} was not started"
         )
 

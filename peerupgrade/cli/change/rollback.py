@@ -2,27 +2,26 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Annotated, Any
 
 from cyclopts import Parameter
 
-from peerupgrade.api.assessing import seen_in
 from peerupgrade.api.client import Client
-from peerupgrade.api.rollout_goal import Goal, goal_of
+from peerupgrade.api.outcome import Goal
+from peerupgrade.api.structs.status import Assessment
 from peerupgrade.api.structs.strategy import strategy_of
-from peerupgrade.api.structs.upgrade import DowngradePlan, Upgrade
+from peerupgrade.api.structs.upgrade import DowngradePlan, GoingBack
 from peerupgrade.cli.change import downgrade, open_jobs, previews, rollback_containers
+from peerupgrade.cli.change.following import follow_rollout
+from peerupgrade.cli.change.lowering import stand_in_master, wait_for_lowering
 from peerupgrade.cli.change.upgrade import DEFAULT_CONTROL, Control, NodeScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import author, flag, option
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy
-from peerupgrade.cli.options.target import ChosenNode, choose, connect, next_poll
-from peerupgrade.cli.options.versions import is_newer
+from peerupgrade.cli.options.target import ChosenNode, choose_for_verdict
 from peerupgrade.cli.terminal.assessment import (
-    assess_beside,
     print_as_messages,
     unchecked_lines,
     warning_lines,
@@ -30,10 +29,8 @@ from peerupgrade.cli.terminal.assessment import (
 from peerupgrade.cli.terminal.descriptions import strategy_text
 from peerupgrade.cli.terminal.show import is_confirmed, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.core.assessment.assess import Assessment
-from peerupgrade.core.assessment.outcome import is_outdated
-from peerupgrade.core.model.rollout_kinds import RolloutOutcome
-from peerupgrade.errors import ConfigError, ExitCode, UnavailableError
+from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.errors import ConfigError, ExitCode
 
 
 @Parameter(name="*")
@@ -48,6 +45,11 @@ class RollbackScope(NodeScope):
 
 
 _EVERY_NODE = RollbackScope()
+_OLDER_NODE = "the node has peerupgrade 0.6.0, which cannot plan this rollback; nothing was changed"
+_WITHOUT_NEWER_NODE = (
+    "add --store URL, or use the command line of 0.6.0. To take a rollout back before its raise:"
+    " peerupgrade upgrade abort --rollback --wait"
+)
 _MAY_RETURN = (  # R82
     "if {version} fails and no node serves, one node may get the newer release back; before you"
     " restore a database, prevent that with peerupgrade upgrade pause --reason restore"
@@ -109,94 +111,89 @@ async def rollback(
         peerupgrade rollback 1.0 --wait
         peerupgrade rollback 1.0 --yes --reason "2.0 is slow" --wait
     """
-    began_s = asyncio.get_running_loop().time()
-    node = choose(control)
-    client = node.client
-    skip, strategy = await scope.left_out(client), chosen.given() or None
-    before = await client.upgrade()
-    is_named, version = bool(version), version or await _default_version(client, before)
-    asked: dict[str, Any] = {"version": version, "skip": skip, "strategy": strategy}
+    node = choose_for_verdict(control)
+    client, before = node.client, await node.client.upgrade()
+    if before.assessment is None:
+        raise ConfigError(_OLDER_NODE, hint=_WITHOUT_NEWER_NODE)
+    asked: dict[str, Any] = {
+        "skip": await scope.left_out(client),
+        "strategy": chosen.given() or None,
+    }
     asked |= {"now": scope.now, "convert_back": scope.convert_back}
-    plan = await previews.plan_downgrade(client, **asked, install=True)
-    if is_named and await rollback_containers.is_repeated(client, plan):
-        return await rollback_containers.follow(node, control, version)
-    if is_named and plan.lowers and rollback_containers.has_newer_containers(plan):
-        return await _roll_back_containers(node, before, version, scope, control)
-    running = before.rollout
+    plan = await client.plan_rollback(version=version or None, sample=0, **asked)
+    if plan.is_lowered:
+        return await rollback_containers.follow(node, control, plan.version)
     if plan.repeats is not None and control.waits:
+        is_running = before.rollout is not None and before.rollout.id == plan.repeats.id
+        print_message(
+            f"the rollback to {plan.version} has {'begun' if is_running else 'ended'} already"
+        )
         goal = Goal(plan.repeats.id, plan.repeats.rollback, for_any_cause=True)
-        message = f"the rollback to {version} has begun already"
-        ended = await _finish(control, client, version, message, goal)
-        return ended or await _wait_for_jobs(control, version, began_s)
-    if plan.obstacles:
-        code = await control.attach(client, plan.obstacles[0].rule, version, skip)
-        if code is not None:
-            return code or await _wait_for_jobs(control, version, began_s)
-    plan = await _with_trial(client, plan, scope, control)
-    _print_preview(plan, _steps(plan), await assess_beside(client, before), scope, control)
-    if (code := _declined(plan, scope, control)) is not None:
+        return await _follow(
+            control, NodeWait(control, client, control.timeout), plan.version, goal
+        )
+    tried = await _with_trial(client, plan, scope, control)
+    steps = _steps(tried) if plan.installs else rollback_containers.preview_lines(tried)
+    _print_preview(tried, steps, before.assessment, scope, control)
+    if (code := _declined(tried, scope, control)) is not None:
         return code
-    by, message = author(control.by), f"the rollback to {version} started"
-    try:
-        requested = await client.start_downgrade(
-            **asked,
-            **previews.lossy_argument(scope.lossy),
-            install=True,
-            by=by,
-            reason=control.reason,
-        )
-    except ConfigError:
-        # A token with the scope `operate` may roll back a running upgrade, but only as an abort.
-        is_abort = running is not None and running.kind.can_be_rolled_back and not running.rollback
-        is_default = version == before.rollback_to and not (skip or strategy)
-        if not (is_abort and is_default and plan.gives_up):
-            raise
-        upgrade = await client.abort_upgrade(
-            by=by, reason=control.reason, rollback=True, now=scope.now
-        )
-        goal = Goal(goal_of(upgrade).rollout_id, rolls_back=True)
-        return await control.finish(client, upgrade, message, goal)
-    is_decided = requested.downgrade is None  # the rollout has begun, and does the rest
-    if not (is_decided or await _is_lowered(node, plan, requested.downgrades)):
-        await downgrade.print_refusal(client)
-        return ExitCode.NOT_SETTLED
-    # A rollback keeps the id of its rollout, whereas a downgrade gets a new one.
-    earlier = [rollout.id for rollout in (running, before.last_rollout) if rollout is not None]
-    goal = Goal(requested.rollout_id, requested.rollout_id in earlier, for_any_cause=True)
-    ended = await _finish(control, client, version, message, goal)
-    return ended or await _wait_for_jobs(control, version, began_s)
+    order = await client.rollback(
+        version=plan.version if plan.ok else version or None,  # the one that was confirmed
+        by=author(control.by),
+        reason=control.reason,
+        **asked,
+        **previews.lossy_argument(scope.lossy),
+    )
+    if not order.installs:
+        return await rollback_containers.follow(node, control, order.lowered_to)
+    return await _follow_order(node, control, plan, order)
 
 
-async def _wait_for_jobs(control: Control, version: str, began_s: float) -> int:
-    """With --wait, wait for the newer jobs that the rollout has left; return the exit code."""
-    if not control.waits:
-        return ExitCode.OK
-    client = connect(control)  # the node that has answered so far may have been restarted
-    limit_s = None if control.timeout is None else began_s + control.timeout.total_seconds()
+async def _follow_order(
+    node: ChosenNode, control: Control, plan: DowngradePlan, order: GoingBack
+) -> int:
+    """Wait for the master's decision about the acting version, and then follow the rollout."""
+    wait = NodeWait(control, node.client, control.timeout)
+    if order.downgrade is not None:  # otherwise the rollout has begun, and does the rest
+        # Nodes that were refused with the older release have exited, so none may be left to decide.
+        master, version = None if plan.order else stand_in_master(node), order.lowered_to
+        try:
+            failure = await wait_for_lowering(wait, version, until_it_serves=False, master=master)
+        except TimeoutError:
+            failure = (
+                "the time of --timeout is over before the rollout has begun; see peerupgrade why"
+            )
+        if failure:
+            print_message(failure)
+            return ExitCode.NOT_SETTLED
+    goal = Goal(order.rollout_id, order.rolls_back, for_any_cause=True)
+    return await _follow(
+        control, wait, plan.version, goal, f"the rollback to {plan.version} started"
+    )
+
+
+async def _follow(
+    control: Control, wait: NodeWait, version: str, goal: Goal, news: str = ""
+) -> int:
+    """Print the result or, with --wait, wait for the rollout and then for the newer jobs."""
+    cluster = await wait.client.cluster()
+    upgrade = await wait.client.upgrade()  # last, because --json prints the latest response
+    if cluster.member_count == 0 and cluster.acting == version and not upgrade.is_outdated:
+        control.print_outcome(wait.client, f"the cluster acts at {version}; start its nodes now")
+    elif not control.waits:
+        control.print_outcome(wait.client, news)
+    else:
+        if news:
+            print_message(news)
+        if code := await follow_rollout(goal, control, wait, upgrade):
+            return code
     try:
-        async with asyncio.timeout_at(limit_s):
-            failure = await open_jobs.wait_failure(client, version)
+        failure = await open_jobs.wait_failure(wait, version) if control.waits else ""
     except TimeoutError:
         failure = "the time of --timeout is over, and newer jobs may be left; see peerupgrade why"
     if failure:
         print_message(failure)
     return ExitCode.NOT_SETTLED if failure else ExitCode.OK
-
-
-async def _roll_back_containers(
-    node: ChosenNode, before: Upgrade, version: str, scope: RollbackScope, control: Control
-) -> int:
-    """Show what lowering only the acting version would do, and do it."""
-    client, convert_back = node.client, scope.convert_back
-    plan = await previews.plan_downgrade(client, version=version, convert_back=convert_back)
-    plan = await _with_trial(client, plan, scope, control)
-    steps = rollback_containers.preview_lines(plan)
-    _print_preview(plan, steps, await assess_beside(client, before), scope, control)
-    if (code := _declined(plan, scope, control)) is not None:
-        return code
-    return await rollback_containers.lower(
-        node, control, version, scope.lossy, convert_back=convert_back
-    )
 
 
 async def _with_trial(
@@ -216,70 +213,6 @@ def _declined(plan: DowngradePlan, scope: RollbackScope, control: Control) -> in
         print_message("nothing was changed")
         return ExitCode.OK
     return None
-
-
-async def _default_version(client: Client, upgrade: Upgrade) -> str:
-    """Return the version to go back to if the operator has named none."""
-    await _check_not_rolled_back(client, upgrade)
-    if upgrade.rollback_to is not None:
-        return upgrade.rollback_to
-    if upgrade.live is False:
-        raise UnavailableError("the version to go back to is not known", hint=upgrade.note)
-    raise ConfigError(
-        f"the cluster knows no version before {upgrade.acting}",
-        hint="name one: peerupgrade rollback VERSION --wait",
-    )
-
-
-async def _check_not_rolled_back(client: Client, upgrade: Upgrade) -> None:
-    """Raise `ConfigError` if an automatic rollback has done what a rollback by default is for.
-
-    Whoever answers the alarm means the release that has failed. The default would be the release
-    before the one that works.
-    """
-    last = upgrade.last_rollout
-    if upgrade.rollout or not (last and last.outcome == RolloutOutcome.ROLLED_BACK and last.cause):
-        return
-    cluster = await client.cluster()
-    latest = cluster.upgrade or cluster.last_upgrade
-    if latest is not None and (latest.started_at_ms or 0) > (last.ended_at_ms or 0):
-        return  # another release was deployed since, without a rollout
-    for installed in cluster.members_by_installed:
-        if not await is_newer(client, last.version, installed):
-            return  # the rollback has missed a member, which the default takes back
-    target = upgrade.rollback_to
-    if target and (await client.plan_downgrade(version=target, install=True)).gives_up:
-        return  # a member still has a partial installation
-    further = f"peerupgrade rollback {plain(target or 'VERSION')} --wait"
-    raise ConfigError(
-        f"{plain(last.version)} is gone already, because its rollout was rolled back automatically;"
-        " nothing was changed",
-        hint=f"to go back even further, name the version: {further}",
-    )
-
-
-async def _is_lowered(node: ChosenNode, plan: DowngradePlan, downgrades: int) -> bool:
-    """Wait for the master's decision about the acting version; return False if it was refused."""
-    # Nodes that were refused with the older release have exited, so none may be left to decide.
-    master = node.visitor.temporary_master() if node.visitor and not plan.order else None
-    if master is None:
-        return await downgrade.is_lowered(node.client, downgrades, settled=False)
-    async with master:
-        is_lowered = await downgrade.is_lowered(node.client, downgrades, settled=True)
-        while (await node.client.cluster()).converting_back_from:  # its end needs a master, too
-            await next_poll()
-        return is_lowered
-
-
-async def _finish(control: Control, client: Client, version: str, message: str, goal: Goal) -> int:
-    """Print the result or follow the rollout, unless the cluster has no members to wait for."""
-    is_empty = not (await client.members()).members
-    is_done = is_empty and (await client.cluster()).acting == version
-    upgrade = await client.upgrade()  # last, because --json prints the latest response
-    if not is_done or is_outdated(seen_in(upgrade)):
-        return await control.finish(client, upgrade, message, goal)
-    control.print_outcome(client, f"the cluster acts at {version}; start its nodes now")
-    return ExitCode.OK
 
 
 def _print_preview(

@@ -7,8 +7,9 @@ from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 
+from peerupgrade.api.assessed import assessment_of
 from peerupgrade.api.client import Client
-from peerupgrade.api.rollout_goal import Goal
+from peerupgrade.api.outcome import Goal, Outcome
 from peerupgrade.api.structs.status import Health
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
@@ -28,7 +29,6 @@ from peerupgrade.cli.terminal.show import (
     split_rows,
 )
 from peerupgrade.cli.terminal.values import age, moment, plain, span
-from peerupgrade.core.assessment.assess import Assessment
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names, names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.errors import (
@@ -38,10 +38,11 @@ from peerupgrade.errors import (
 _NOTE_CHARS_MAX = 30
 
 
-def print_rollout(upgrade: Upgrade, assessment: Assessment) -> None:
+def print_rollout(upgrade: Upgrade) -> None:
     """Print the verdict, the rollout with its nodes, and the blockers."""
     print_staleness(upgrade)
-    risks = (("warning", plain(text)) for text in assessment.risks)
+    assessment = assessment_of(upgrade)
+    risks = (("warning", plain(text)) for text in upgrade.warnings)
     print_pairs((("state", plain(assessment.verdict.brief)), *_pairs(upgrade), *risks))
     print_pairs(remark_lines(assessment, assessment.verdict.brief))
     if upgrade.rollout is not None:
@@ -50,17 +51,15 @@ def print_rollout(upgrade: Upgrade, assessment: Assessment) -> None:
 
 
 def print_end(
-    target: Target, client: Client, upgrade: Upgrade, goal: Goal, assessment: Assessment
+    target: Target, client: Client, upgrade: Upgrade, goal: Goal, outcome: Outcome
 ) -> int:
     """Print the last screen of `--wait` and the outcome, and return the exit code."""
-    outcome = assessment.outcome
-    assert outcome is not None  # the members, which were read since, do not decide that
     if goal.rollout_id and not outcome.failure:
         print_message(rollout_progress.finished_text(upgrade, goal.rollout_id))
     if target.printed_json(client):
-        print_as_messages(remark_lines(assessment))
+        print_as_messages(remark_lines(assessment_of(upgrade)))
     else:
-        print_rollout(upgrade, assessment)
+        print_rollout(upgrade)
     sys.stdout.flush()  # or a log of both streams has the verdict in the middle of the screen
     if outcome.failure:
         if not target.as_json:

@@ -13,11 +13,12 @@ from peerupgrade.base.wording.quoting import shell_arguments
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
-from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
+from peerupgrade.cli.options.target import DEFAULT, Target, connect
 from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.descriptions import progress_text, repartition_text
 from peerupgrade.cli.terminal.show import has_terminal, is_confirmed, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
+from peerupgrade.cli.terminal.waiting import Wait
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import ExitCode, NotFoundError, RefusedError, UnavailableError
@@ -145,7 +146,9 @@ async def _await_conversion(client: Client, collection: str) -> int:
     Until then, a release without their format could not be deployed.
     """
     left, moved_s = -1, time.monotonic()
-    while True:
+
+    async def look() -> int | None:
+        nonlocal left, moved_s
         cluster = await client.cluster()
         one = next((one for one in cluster.collections or () if one.name == collection), None)
         if one is None or not (one.to_convert or one.parked) or one.format is None:
@@ -165,7 +168,9 @@ async def _await_conversion(client: Client, collection: str) -> int:
                 " peerupgrade data show has none left to convert"
             )
             return ExitCode.OK
-        await next_poll()
+        return None
+
+    return await Wait().until(look)
 
 
 @command("data skip", responds="resolve_parked")
@@ -381,17 +386,20 @@ async def repartition(
     """
     client = connect(target)
     record = await client.change_partitions(partitions=partitions, by=author(by), reason=reason)
-    shown = ""
-    while wait and record.repartition is not None:
-        text = repartition_text(record.repartition)
-        if text != shown:
-            print_message(text)
-            shown = text
-        await next_poll()
+    waiting = Wait()
+
+    async def look() -> bool | None:
         latest = await client.cluster()
-        if latest.live is not False:  # the last known state may be from before the command
-            record = latest
+        if latest.live is False:  # the last known state may be from before the command
+            return None
+        if latest.repartition is None:
+            return True
+        waiting.report(repartition_text(latest.repartition))
+        return None
+
     if wait:
+        if record.repartition is not None:
+            await waiting.until(look)
         message = f"the shared data has {partitions} partitions"
     else:
         message = "the records are being moved; peerupgrade data show shows the progress"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -12,14 +11,16 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from peerupgrade.api.assessing import concerns_of
+from peerupgrade.api.assessed import assessment_of, concerns_of
 from peerupgrade.api.client import Client
-from peerupgrade.api.rollout_goal import Goal, goal_of, identified, is_doing_it, judge
+from peerupgrade.api.outcome import Goal, goal_of, is_doing_it
+from peerupgrade.api.structs.status import Assessment
 from peerupgrade.api.structs.upgrade import Rollout, Upgrade, UpgradePlan
 from peerupgrade.cli.change.each_node import send_for
+from peerupgrade.cli.change.following import follow_rollout
 from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
 from peerupgrade.cli.change.queueing import Queue
-from peerupgrade.cli.change.rollout_screen import print_end, print_rollout
+from peerupgrade.cli.change.rollout_screen import print_rollout
 from peerupgrade.cli.change.until_active import wait_until_active
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
@@ -31,28 +32,30 @@ from peerupgrade.cli.options.strategy import (
     ChosenStrategy,
     NewVersion,
 )
-from peerupgrade.cli.options.target import DEFAULT, NodeNames, Target, choose, connect, next_poll
+from peerupgrade.cli.options.target import (
+    DEFAULT,
+    NodeNames,
+    Target,
+    choose,
+    connect,
+    connect_for_verdict,
+    next_poll,
+)
 from peerupgrade.cli.options.versions import is_same_build
-from peerupgrade.cli.terminal import rollout_progress
 from peerupgrade.cli.terminal.assessment import (
-    ask_for_assessment,
-    assess_beside,
-    finding_lines,
     print_as_messages,
     unchecked_lines,
 )
 from peerupgrade.cli.terminal.show import (
-    Outage,
     print_message,
 )
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.core.assessment.assess import Assessment
+from peerupgrade.cli.terminal.waiting import NodeWait
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome, RolloutPhase
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import (
     ConfigError,
     ExitCode,
-    NotFoundError,
     PeerUpgradeError,
     RefusedError,
     UnavailableError,
@@ -62,7 +65,6 @@ _Wait = Annotated[bool, flag("Wait for completion. Ctrl-C stops waiting, not the
 _Timeout = Annotated[
     timedelta | None, DURATION, option("Wait, but at most this long, for example 30m.")
 ]
-_LAST_POLLS = 4
 _ON_REPETITION = (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO, Rule.EPHEMERAL)
 _NOTHING_TO_END = (Rule.NOTHING_TO_ABORT, Rule.NOTHING_TO_ROLL_BACK)
 _Now = Annotated[bool, flag("End the running step immediately instead of waiting for it.")]
@@ -154,7 +156,11 @@ class Control(Target):
         return self.wait or self.timeout is not None
 
     async def finish(
-        self, client: Client, upgrade: Upgrade, message: str, goal: Goal | None = None
+        self,
+        client: Client,
+        upgrade: Upgrade,
+        message: str,
+        goal: Goal | None = None,
     ) -> int:
         """Print a command's result or, with `--wait`, follow the rollout; return the exit code.
 
@@ -163,7 +169,8 @@ class Control(Target):
         """
         if self.waits:
             print_message(message)
-            return await _wait_for(goal or goal_of(upgrade), self, client, upgrade, self.timeout)
+            wait = NodeWait(self, client, self.timeout)
+            return await follow_rollout(goal or goal_of(upgrade), self, wait, upgrade)
         self.print_outcome(client, message)
         return ExitCode.OK
 
@@ -268,9 +275,9 @@ async def start(
         peerupgrade upgrade start 2.0 --budget 25% --window "mon-fri 22:00-05:00"
         peerupgrade upgrade start 2.0 --canary 1 --bake 1h --on-unhealthy all
     """
-    queue = Queue(control, version, control.timeout) if scope.queue else None
-    if queue is None:  # the queue asks the same
-        await connect(control).upgrade()  # refuses a node whose rollout could not be followed
+    client = connect(control)
+    await client.upgrade()  # refuses a node whose rollout could not be followed
+    queue = Queue(control, client, version, control.timeout) if scope.queue else None
     while True:
         try:
             return await _start(version, chosen, scope, control, queue)
@@ -318,16 +325,15 @@ async def _start(
         if code is None:
             raise
         return code
-    assessment = await assess_beside(client, upgrade)
-    print_as_messages(_start_warnings(plan, assessment))
+    assessment = assessment_of(upgrade)
+    print_as_messages(_start_warnings(plan or UpgradePlan(warnings=upgrade.warnings), assessment))
     if not following.waits:  # otherwise the end of the rollout says it
         print_as_messages(unchecked_lines(assessment))
     return await following.finish(client, upgrade, f"the rollout to {version} started")
 
 
-def _start_warnings(plan: UpgradePlan | None, assessment: Assessment) -> Iterator[tuple[str, str]]:
+def _start_warnings(plan: UpgradePlan, assessment: Assessment) -> Iterator[tuple[str, str]]:
     """Yield all that `upgrade plan` would have warned of, or at least what the start has found."""
-    plan = plan or UpgradePlan(warnings=assessment.risks)
     yield from plan_warnings(plan, assessment)
     for concern in concerns_of(plan.blockers):
         yield "warning", f"the upgrade will wait, because {plain(concern.evidence)}"
@@ -422,13 +428,13 @@ async def status(
     """
     if until_active is not None:
         return await wait_until_active(target, until_active, timeout)
-    client = connect(target)
+    client = connect_for_verdict(target)
     upgrade = await client.upgrade()
     if wait or timeout is not None:
         goal = Goal(goal_of(upgrade).rollout_id)
-        return await _wait_for(goal, target, client, upgrade, timeout)
+        return await follow_rollout(goal, target, NodeWait(target, client, timeout), upgrade)
     if not target.printed_json(client):
-        print_rollout(upgrade, await ask_for_assessment(client, upgrade))
+        print_rollout(upgrade)
     return ExitCode.OK
 
 
@@ -600,71 +606,3 @@ async def _abort_nothing(control: Control, client: Client, why: str, unwanted: s
     control.printed_json(client)
     print_message(message)  # also beside JSON, which does not show that nothing has happened
     return ExitCode.OK
-
-
-# --- waiting --------------------------------------------------------------------------------------
-
-
-async def _wait_for(
-    goal: Goal, target: Target, client: Client, upgrade: Upgrade, timeout: timedelta | None
-) -> int:
-    """Print a rollout's progress until it has succeeded or failed; return the exit code."""
-    goal = identified(goal, upgrade)
-    reported, outage, delays = "", Outage(), rollout_progress.Delays()
-    answers = True
-    try:
-        async with asyncio.timeout(None if timeout is None else timeout.total_seconds()):
-            while judge(goal, upgrade) is None:
-                if (progress := rollout_progress.waiting_text(upgrade)) not in ("", reported):
-                    reported = progress
-                    print_message(progress)
-                for text in delays.lasting(upgrade):
-                    print_message(text)
-                await next_poll()
-                try:
-                    latest = connect(target)
-                    upgrade = await latest.upgrade()
-                # The answering node may be restarting for its own upgrade.
-                except (NotFoundError, UnavailableError) as error:
-                    outage.report(error)
-                    answers = False
-                    continue
-                outage.end()
-                client, goal, answers = latest, identified(goal, upgrade), True
-    except TimeoutError:
-        target.printed_json(client)
-        awaited = rollout_progress.timeout_text(upgrade) if answers else "no node answers"
-        print_as_messages(finding_lines(upgrade.unchecked))
-        print_message(f"the time of --timeout is over, and {awaited}")
-        print_message(f"to wait again: peerupgrade {_command_that_waits(goal, upgrade)} --wait")
-        return ExitCode.NOT_SETTLED
-    upgrade = await _after_last_steps(goal, client, upgrade)
-    return print_end(target, client, upgrade, goal, await assess_beside(client, upgrade, goal))
-
-
-async def _after_last_steps(goal: Goal, client: Client, upgrade: Upgrade) -> Upgrade:
-    """Give a success a moment to finish what follows it, and return the last such response.
-
-    The master completes an upgrade just after the nodes have switched. Without this wait, the last
-    screen would often say "In progress".
-    """
-    for _ in range(_LAST_POLLS):
-        outcome, received = judge(goal, upgrade), client.received
-        if outcome is None or not outcome.may_clear:
-            break
-        await next_poll()
-        with suppress(NotFoundError, UnavailableError):
-            later = await client.upgrade()
-            if (outcome := judge(goal, later)) is not None and not outcome.failure:
-                upgrade = later
-                continue
-        client.received = received
-        break
-    return upgrade
-
-
-def _command_that_waits(goal: Goal, upgrade: Upgrade) -> str:
-    """Return the command that follows a rollout further, and judges its end by the same goal."""
-    # `upgrade status --wait` takes a completed rollback for a failure of the upgrade.
-    is_rollback = goal.rolls_back and upgrade.rollout is not None and upgrade.rollback_to
-    return f"rollback {plain(upgrade.rollback_to)}" if is_rollback else "upgrade status"

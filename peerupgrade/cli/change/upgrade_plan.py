@@ -9,9 +9,10 @@ from typing import Annotated
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from peerupgrade.api.assessing import concerns_of
+from peerupgrade.api.assessed import assessment_of, concerns_of
 from peerupgrade.api.structs.conversion import CollectionRehearsal
 from peerupgrade.api.structs.requests import SAMPLE, SAMPLE_MAX
+from peerupgrade.api.structs.status import Assessment
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import PlannedConversion, PlannedNode, UpgradePlan
 from peerupgrade.base.wording.foreign_text import to_json
@@ -21,8 +22,8 @@ from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
 from peerupgrade.cli.change.upgrade import ALL_NODES, RolloutScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
-from peerupgrade.cli.options.target import DEFAULT, Target, choose
-from peerupgrade.cli.terminal.assessment import assess_beside, unchecked_lines
+from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect_for_verdict
+from peerupgrade.cli.terminal.assessment import unchecked_lines
 from peerupgrade.cli.terminal.descriptions import (
     author_text,
     hold_text,
@@ -38,7 +39,6 @@ from peerupgrade.cli.terminal.show import (
     split_rows,
 )
 from peerupgrade.cli.terminal.values import age, local_moment, plain, span, yes_no
-from peerupgrade.core.assessment.assess import Assessment
 from peerupgrade.core.assessment.member_states import MemberState, shown_state
 from peerupgrade.core.model.names import join_names
 from peerupgrade.errors import ExitCode
@@ -86,7 +86,7 @@ async def plan(
     skip = await scope.left_out(client)
     response = await ask_for_plan(asked, version, scope.lowest_supported, skip, chosen, sample)
     if not target.printed_json(client):
-        _print_plan(response, await assess_beside(client, await client.upgrade()))
+        _print_plan(response, assessment_of(await connect_for_verdict(target).upgrade()))
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any, TypeVar
@@ -11,14 +11,15 @@ import msgspec
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
+from peerupgrade.api.assessed import assessment_of
 from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.base.reading.texts import check_visible, read_value, visible_variable
 from peerupgrade.base.reading.toml_file import read_toml
+from peerupgrade.core.assessment.values import State
 from peerupgrade.core.model.rollout_options import portable_options
-from peerupgrade.core.reasons.member_reasons import contraction_stuck
 from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
 
 _T = TypeVar("_T")
@@ -72,6 +73,14 @@ class Fleet(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     clusters: Annotated[tuple[FleetCluster, ...], Meta(min_length=1)]
     soak_s: Annotated[float, Meta(ge=0)] = 0.0
 
+    def without(self, names: Collection[str]) -> Fleet:
+        """Return the fleet without some clusters, or raise `ConfigError` for an unknown name."""
+        known = [cluster.name for cluster in self.clusters]
+        if unknown := [name for name in names if name not in known]:
+            hint = f"its clusters are {', '.join(known)}"
+            raise ConfigError(f"the fleet has no cluster {unknown[0]!r}", hint=hint)
+        return replace(self, clusters=tuple(one for one in self.clusters if one.name not in names))
+
 
 def read_fleet(path: Path) -> Fleet:
     """Read the TOML file that lists the clusters of a fleet, or raise `ConfigError`."""
@@ -96,11 +105,13 @@ class ClusterState(Struct, frozen=True):
     """The state of one cluster, as `peerupgrade fleet status` shows it.
 
     Attributes:
-        state: `unreachable`, `upgrading`, `paused`, `blocked` or `ready`.
+        state: `unreachable`, `upgrading`, `paused`, `blocked` or `ready`. A cluster is blocked if
+            it needs an operator.
         members: How many members have each version installed.
-        note: What the cluster is waiting for, or why it does not answer.
+        note: The verdict of `peerupgrade status`, or why the cluster does not answer.
         ended_at_ms: When its last upgrade was completed.
         now_ms: The current time, on the same clock as `ended_at_ms`.
+        verdict: The state of that verdict.
     """
 
     name: str
@@ -110,6 +121,7 @@ class ClusterState(Struct, frozen=True):
     note: str = ""
     ended_at_ms: int | None = None
     now_ms: int | None = None
+    verdict: State = State.UNKNOWN
 
 
 class FleetState(Struct, frozen=True):
@@ -118,42 +130,52 @@ class FleetState(Struct, frozen=True):
     clusters: tuple[ClusterState, ...]
 
 
-async def read_cluster(cluster: FleetCluster) -> tuple[ClusterState, Upgrade]:
-    """Return a cluster's state, and the report on its rollout from which that was derived."""
+async def read_upgrade(client: Client) -> Upgrade:
+    """Return a node's response with its verdict, or raise `NotFoundError` if it makes none."""
+    upgrade = await client.upgrade()
+    if upgrade.assessment is None:
+        raise NotFoundError(
+            f"the node at {client.url} has peerupgrade 0.6.0, which gives a fleet no verdict",
+            hint="list a newer node in `servers`, or use the command line of 0.6.0",
+        )
+    return upgrade
 
-    async def read(client: Client) -> tuple[Cluster, Upgrade, list[str]]:
-        upgrade = await client.upgrade()
-        waits = [
-            blocker.evidence
-            for blocker in upgrade.blockers
-            if not blocker.in_progress and blocker.code != contraction_stuck.code
-        ]
-        return await client.cluster(), upgrade, waits
+
+async def read_cluster(cluster: FleetCluster) -> tuple[ClusterState, Upgrade]:
+    """Return a cluster's state, and the response with the verdict from which that was derived."""
+
+    async def read(client: Client) -> tuple[Cluster, Upgrade]:
+        return await client.cluster(), await read_upgrade(client)
 
     try:
-        known, upgrade, waits = await cluster.ask(read)
+        known, upgrade = await cluster.ask(read)
     except (UnavailableError, NotFoundError) as error:
         return ClusterState(cluster.name, "unreachable", note=str(error)), Upgrade(live=False)
-    state, note = "ready", ""
-    rollout = upgrade.rollout
-    if known.live is False or upgrade.live is False:
-        state, note = "unreachable", known.note or upgrade.note
-    elif rollout is not None and rollout.pause is not None:
-        state, note = "paused", rollout.pause.reason
-    elif rollout is not None:
-        state, note = "upgrading", f"{rollout.done} of {rollout.total} nodes have {rollout.version}"
-    elif waits:
-        state, note = "blocked", waits[0]
-    elif known.upgrade is not None or not known.settled:
-        state, note = "upgrading", "all nodes have the version; the upgrade is being completed"
-    ended_ms = known.last_upgrade.ended_at_ms if known.last_upgrade is not None else None
+    verdict = assessment_of(upgrade).verdict
+    state, note = _state_of(known, upgrade, verdict.state), verdict.text
+    if state == "unreachable":
+        note = known.note or upgrade.note
     summary = ClusterState(
         cluster.name,
         state,
         known.acting,
         known.members_by_installed,
         note,
-        ended_ms,
+        known.last_upgrade.ended_at_ms if known.last_upgrade is not None else None,
         known.now_ms,
+        verdict.state,
     )
     return summary, upgrade
+
+
+def _state_of(known: Cluster, upgrade: Upgrade, verdict: State) -> str:
+    if known.live is False or upgrade.live is False:
+        return "unreachable"
+    if upgrade.rollout is not None and upgrade.rollout.pause is not None:
+        return "paused"
+    if not verdict.is_fine:
+        return "blocked"
+    # What may be a mere restart may also be the first sign of a bad release. But a contraction that
+    # waits for its time says nothing about the release, and must not hold the fleet up for hours.
+    is_busy = upgrade.rollout or known.upgrade or upgrade.switch_pending or not known.settled
+    return "upgrading" if is_busy or known.degraded or upgrade.failing else "ready"

@@ -4,29 +4,37 @@ Theory of operation: nothing is stored between two runs, because every cluster k
 A run looks at each cluster in turn. It passes over those that have the version, continues a
 rollout that is under way, and starts one where it is missing. So it can be interrupted and
 repeated.
+
+A cluster is begun only while all earlier ones are ready, by the verdict that `status` shows.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Mapping
-from typing import Any, TypeAlias
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
 
 from msgspec import Struct, field
 
-from peerupgrade.api.assessing import seen_in
+from peerupgrade.api.assessed import assessment_of
 from peerupgrade.api.client import Client
-from peerupgrade.api.rollout_goal import Goal, goal_of, identified
+from peerupgrade.api.outcome import Goal, goal_of, identified, outcome_of, outcome_of_migrations
 from peerupgrade.api.structs.upgrade import Upgrade
-from peerupgrade.cli.fleet.clusters import ClusterState, Fleet, FleetCluster, read_cluster
-from peerupgrade.core.assessment.outcome import Outcome, outcome_of_migrations
-from peerupgrade.core.model.rollout_kinds import RolloutOutcome
+from peerupgrade.base.wording.quoting import shell_word
+from peerupgrade.cli.fleet.clusters import (
+    ClusterState,
+    Fleet,
+    FleetCluster,
+    read_cluster,
+    read_upgrade,
+)
+from peerupgrade.cli.options.target import without_credentials
+from peerupgrade.cli.terminal.show import print_message
+from peerupgrade.cli.terminal.waiting import Wait
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.errors import RefusedError
+from peerupgrade.errors import ConfigError, NotFoundError, RefusedError, UnavailableError
 
-Report: TypeAlias = Callable[[str, str], None]  # gets the name of a cluster, and what is new there
-
-_POLL_S = 1.0
 _PATIENCE_S = 30.0  # a node that has just been restarted can block a cluster for a moment
 
 
@@ -39,27 +47,35 @@ class Order(Struct, frozen=True):
     strategy: Mapping[str, Any] = field(default_factory=dict)
 
 
-async def roll_fleet(fleet: Fleet, order: Order, report: Report) -> None:
-    """Upgrade the clusters of a fleet one after the other, reporting their progress.
-
-    `report` is called with the name of a cluster and a text on what is new there.
+async def roll_fleet(fleet: Fleet, order: Order) -> None:
+    """Upgrade the clusters of a fleet one after the other, and print their progress.
 
     Raises:
         RefusedError: A cluster refuses the upgrade, or needs an operator.
         PeerUpgradeError: A cluster does not answer, or its settings are wrong.
     """
-    before: FleetCluster | None = None
     for cluster in fleet.clusters:
-        if before is not None and await _needs_version(cluster, order.version):
-            await _soak(before, fleet.soak_s, report)
-        goal = await _begin(cluster, order)
-        if goal is None:
-            await _until_switched(cluster, report)
-        else:
-            report(cluster.name, f"is upgraded to {order.version}")
-            await _until_complete(cluster, goal, report)
-        report(cluster.name, f"has {order.version}")
-        before = cluster
+        await _check_gives_verdicts(cluster)
+    earlier: list[_Watch] = []
+    for cluster in fleet.clusters:
+        if earlier and await _needs_version(cluster, order.version):
+            await _soak(earlier, fleet.soak_s)
+        goal, watch = await _begin(cluster, order), _Watch(cluster)
+        if goal is not None:
+            print_message(f"{cluster.name}: is being upgraded to {order.version}")
+        await _until_complete(watch, goal)
+        print_message(f"{cluster.name}: has {order.version}")
+        earlier.append(watch)
+
+
+async def _check_gives_verdicts(cluster: FleetCluster) -> None:
+    """Refuse, before anything has changed, a cluster for which the fleet would get no verdict."""
+    try:
+        with suppress(UnavailableError):  # it may be back when its turn comes
+            await cluster.ask(read_upgrade)
+    except NotFoundError as error:
+        message = f"nothing was changed, because in {cluster.name}, {error.message}"
+        raise ConfigError(message, hint=error.hint) from error
 
 
 async def _needs_version(cluster: FleetCluster, version: str) -> bool:
@@ -97,92 +113,90 @@ async def _begin(cluster: FleetCluster, order: Order) -> Goal | None:
         ) from error
 
 
-async def _until_complete(cluster: FleetCluster, goal: Goal, report: Report) -> None:
-    """Wait until a cluster's upgrade has ended, and fail unless the rollout of `goal` is done."""
-    watch = _Watch(report)
-    while True:
-        state = await watch.poll(cluster)
-        goal = identified(goal, watch.upgrade)
-        if state.state == "ready" and not watch.upgrade.switch_pending:
-            break
-        await asyncio.sleep(_POLL_S)
-    ended = watch.upgrade.last_rollout
-    if ended is None or (ended.id, ended.outcome) != (goal.rollout_id, RolloutOutcome.DONE):
-        raise _needs_operator(state, f"its rollout is not done, and it acts at {state.acting}")
-    if ended.all_left_out:
-        raise _needs_operator(state, "every node was left out")
-    for finding in watch.upgrade.unchecked:
-        report(cluster.name, f"{finding.subject}: {finding.text}; {finding.hint}")
-
-
-async def _until_switched(cluster: FleetCluster, report: Report) -> None:
-    """Wait until a cluster that had the release already acts at it, with no migration in doubt.
-
-    An earlier run may have stopped at this cluster, because one of its hooks fails.
-    """
-    watch = _Watch(report)
-    while True:
-        await watch.poll(cluster)
-        migrated = outcome_of_migrations(seen_in(watch.upgrade))
-        if not watch.upgrade.switch_pending and migrated == Outcome():
-            return
-        await asyncio.sleep(_POLL_S)
-
-
-async def _soak(cluster: FleetCluster, soak_s: float, report: Report) -> None:
-    """Wait until `soak_s` after a cluster's upgrade, and fail if it needs an operator meanwhile."""
-    watch = _Watch(report)
-    while True:
-        state = await watch.poll(cluster)
-        if state.state == "ready" and state.now_ms is not None:
-            left_s = soak_s - (state.now_ms - (state.ended_at_ms or 0)) / 1000
-            if left_s <= 0:
-                return
-            watch.report_once(cluster.name, f"must run for {soak_s:g} s before the next cluster")
-        await asyncio.sleep(_POLL_S)
-
-
 class _Watch:
-    """Polls one cluster of a fleet, reports changes, and notices when it needs an operator."""
+    """Looks at one cluster of a fleet, reports changes, and notices when it needs an operator.
 
-    def __init__(self, report: Report) -> None:
-        self._report, self._reported = report, ""
+    Attributes:
+        upgrade: The response of the latest look.
+        broken_at_ms: When something was last seen to be broken, by the cluster's clock.
+    """
+
+    def __init__(self, cluster: FleetCluster) -> None:
+        self._cluster, self.wait = cluster, Wait()
         self._blocked_since_s: float | None = None
-        self.upgrade = Upgrade(live=False)  # the report of the last poll
+        self.upgrade, self.broken_at_ms = Upgrade(live=False), 0
 
-    async def poll(self, cluster: FleetCluster) -> ClusterState:
-        """Ask a cluster for its state, report why it is waiting or busy, and return that state.
+    async def look(self) -> ClusterState:
+        """Return the cluster's state, and print it if it is new, unless the cluster is ready.
 
         Raises:
             RefusedError: The cluster is paused or has been blocked for too long, or a migration
                 fails.
         """
-        state, self.upgrade = await read_cluster(cluster)
-        now_s = asyncio.get_running_loop().time()
-        if state.note:
-            self.report_once(cluster.name, state.note)
-        if state.state != "blocked":
-            self._blocked_since_s = None
-        elif self._blocked_since_s is None:
-            self._blocked_since_s = now_s
+        state, self.upgrade = await read_cluster(self._cluster)
+        if state.state != "ready":  # the evidence in the note changes with every second
+            self.report(state.note, key=(state.state, assessment_of(self.upgrade).verdict.brief))
+        if state.verdict.is_broken:
+            self.broken_at_ms = state.now_ms or 0
+        # A running rollout may be the very repair, and pauses by itself if it fails.
+        is_blocked = state.state == "blocked" and self.upgrade.rollout is None
+        now_s = time.monotonic()
+        self._blocked_since_s = (self._blocked_since_s or now_s) if is_blocked else None
         is_stuck = self._blocked_since_s is not None and now_s > self._blocked_since_s + _PATIENCE_S
         # Patience would never end for a migration, because each attempt looks like progress.
-        migrated = (
-            outcome_of_migrations(seen_in(self.upgrade)) if state.state == "blocked" else None
-        )
+        migrated = outcome_of_migrations(self.upgrade) if is_blocked else None
         if state.state == "paused" or is_stuck or (migrated and migrated.failure):
-            raise _needs_operator(state, state.note)
+            raise self.needs_operator(assessment_of(self.upgrade).verdict.evidence or state.note)
         return state
 
-    def report_once(self, name: str, what: str) -> None:
-        """Report a status text for the cluster `name`, unless it repeats the last one."""
-        if what != self._reported:
-            self._reported = what
-            self._report(name, what)
+    def report(self, what: str, key: object = None) -> None:
+        """Print a line about the cluster, unless it repeats the last one."""
+        self.wait.report(f"{self._cluster.name}: {what}", key=key)
+
+    def needs_operator(self, why: str) -> RefusedError:
+        """Return the error with which the fleet stops at this cluster."""
+        name, server = self._cluster.name, without_credentials(self._cluster.servers[0])
+        return RefusedError(
+            f"{name} needs an operator: {why}",
+            hint=f"see peerupgrade why --server {shell_word(server)}; then repeat this command."
+            f" To go on without {name}, add --skip {shell_word(name)}",
+        )
 
 
-def _needs_operator(state: ClusterState, why: str) -> RefusedError:
-    return RefusedError(
-        f"{state.name} needs an operator: {why}",
-        hint="ask it with peerupgrade why; then repeat this command to go on",
-    )
+async def _until_complete(watch: _Watch, goal: Goal | None) -> None:
+    """Wait until a cluster is ready, and fail unless the rollout of `goal`, if any, is done."""
+
+    async def look() -> bool | None:
+        nonlocal goal
+        state, upgrade = await watch.look(), watch.upgrade
+        if goal is not None:
+            goal = Goal(identified(goal, upgrade).rollout_id)  # a rollback is no success here
+            if (outcome := outcome_of(goal, upgrade)) is None:
+                return None
+            if outcome.failure:
+                raise watch.needs_operator(f"{outcome.failure}, and it acts at {state.acting}")
+            goal = None  # another rollout may follow before the cluster is ready
+        migrated = outcome_of_migrations(upgrade)
+        return True if state.state == "ready" and migrated and not migrated.failure else None
+
+    has_rolled_out = goal is not None
+    await watch.wait.until(look)
+    for finding in watch.upgrade.unchecked if has_rolled_out else ():
+        watch.report(f"{finding.subject}: {finding.text}; {finding.hint}")
+
+
+async def _soak(earlier: Sequence[_Watch], soak_s: float) -> None:
+    """Wait until all earlier clusters are ready, and the last has had no fault for `soak_s`."""
+    *others, last = earlier
+
+    async def look() -> bool | None:
+        state = await last.look()
+        if state.state != "ready":
+            return None
+        began_ms = max(state.ended_at_ms or 0, last.broken_at_ms)
+        if (state.now_ms or 0) < began_ms + soak_s * 1000:
+            last.report(f"must run for {soak_s:g} s before the next cluster")
+            return None
+        return all([(await one.look()).state == "ready" for one in others]) or None
+
+    await last.wait.until(look)

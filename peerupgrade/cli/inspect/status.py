@@ -6,18 +6,22 @@ import sys
 from collections.abc import Iterator
 from typing import Annotated
 
-from msgspec.structs import replace
-
-from peerupgrade.api.assessing import NOTIFICATIONS, as_findings
+from peerupgrade.api.assessed import assessment_of
 from peerupgrade.api.structs.conversion import StepProgress
-from peerupgrade.api.structs.status import Cluster
-from peerupgrade.api.structs.upgrade import Rollout, Upgrade
+from peerupgrade.api.structs.status import Cluster, Finding, Verdict, Why
+from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.members import state_text
 from peerupgrade.cli.options.common import flag
-from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect
+from peerupgrade.cli.options.target import (
+    DEFAULT,
+    Target,
+    choose_for_verdict,
+    connect,
+    connect_for_verdict,
+)
 from peerupgrade.cli.terminal import descriptions
-from peerupgrade.cli.terminal.assessment import ask_for_assessment, remark_lines, unchecked_lines
+from peerupgrade.cli.terminal.assessment import remark_lines, unchecked_lines
 from peerupgrade.cli.terminal.pictures import PictureFile, save_picture
 from peerupgrade.cli.terminal.rollout_progress import (
     goal_text,
@@ -26,9 +30,8 @@ from peerupgrade.cli.terminal.rollout_progress import (
 )
 from peerupgrade.cli.terminal.show import print_message, print_pairs, print_staleness, print_table
 from peerupgrade.cli.terminal.values import age, moment, plain, span, yes_no
-from peerupgrade.core.assessment.assess import Assessment
-from peerupgrade.core.assessment.troubles import MEMBERS
-from peerupgrade.core.assessment.verdict import ClusterVerdict
+from peerupgrade.core.assessment.values import MEMBERS, NOTIFICATIONS, State
+from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.errors import ExitCode
 
 _DEGRADED_MAX = 10
@@ -53,7 +56,7 @@ async def status(
         from peerupgrade.cli.inspect.top import show_live_screen
 
         return await show_live_screen(target)
-    chosen = choose(target)
+    chosen = choose_for_verdict(target)
     cluster = await chosen.client.cluster()
     if not target.printed_json(chosen.client):
         upgrade = await chosen.client.upgrade()
@@ -61,11 +64,11 @@ async def status(
         if chosen.visitor is not None:
             source = "read from the store"
         name = f"{chosen.cluster}, {source}" if chosen.cluster else source
-        assessment = await ask_for_assessment(chosen.client, upgrade)
+        assessment = cluster.assessment or assessment_of(upgrade)
         verdict = assessment.verdict
-        state = ("state", plain(verdict.shown_text))
+        state = ("state", plain(verdict.text))
         print_pairs((("cluster", name), state, *_status_lines(cluster, upgrade, verdict)))
-        print_pairs(remark_lines(assessment, verdict.shown_text))
+        print_pairs(remark_lines(assessment, verdict.text))
     return ExitCode.OK
 
 
@@ -95,27 +98,29 @@ async def why(*, target: Target = DEFAULT) -> int:
         peerupgrade why
         until peerupgrade why -o json > why.json; do sleep 5; done
     """
-    client = connect(target)
+    client = connect_for_verdict(target)
     response = await client.why()
     if not target.printed_json(client):
         print_staleness(response)
-        # The exit code follows the blockers of the first response, and so must the words.
-        upgrade = replace(await client.upgrade(), blockers=response.blockers)
-        _print_why(await ask_for_assessment(client, upgrade, response), response.now_ms)
+        _print_why(response)
     return ExitCode.OK if response.blockers == () else ExitCode.NOT_SETTLED
 
 
-def _print_why(assessment: Assessment, now_ms: int | None) -> None:
-    verdict = assessment.verdict.of_why
+def _print_why(response: Why) -> None:
+    assessment, is_finished = assessment_of(response), response.blockers == ()
+    verdict = assessment.verdict.brief
+    # The command succeeds if there are no blockers, so it calls any other problem a warning.
+    if is_finished and assessment.verdict.state not in (State.WELL, State.UNKNOWN):
+        verdict = f"Warning: {assessment.verdict.evidence}"
     print_pairs((("state", plain(verdict)),))
-    descriptions.print_blockers(assessment.blockers, now_ms, apart=True)
-    if assessment.is_finished:
+    descriptions.print_blockers(assessment.blockers, response.now_ms, apart=True)
+    if is_finished:
         print("no blockers")
     for note in assessment.warnings:
         if note.subject == NOTIFICATIONS:
             print_message(f"{note.text}; {note.hint}")
         elif note.subject != MEMBERS or note.text not in verdict:
-            descriptions.print_findings(as_findings([note]))
+            descriptions.print_findings([Finding.of(note, level="warning")])
     programs = ((note.subject, plain(note.text)) for note in assessment.programs)
     print_pairs((*programs, *unchecked_lines(assessment)))
 
@@ -157,8 +162,15 @@ def _milliseconds(duration_ms: float) -> str:
 
 
 def _rollout_lines(
-    rollout: Rollout, headline: str, now_ms: int | None
+    upgrade: Upgrade, headline: str, now_ms: int | None
 ) -> Iterator[tuple[str, str]]:
+    rollout, last = upgrade.rollout, upgrade.last_rollout
+    if rollout is None:
+        # Nobody may have watched it, and afterwards all is well again.
+        if last is not None and last.outcome == RolloutOutcome.ROLLED_BACK and last.cause:
+            what = f"{plain(last.version)} was rolled back automatically at {moment(last.ended_at)}"
+            yield "rollback", f"{what}, because {plain(last.cause)}"
+        return
     yield "rollout", f"{goal_text(rollout)}: {short_progress(rollout)}"
     if rollout.rollback:
         yield "rollback", plain(rollout.cause or "requested by an operator")
@@ -168,7 +180,7 @@ def _rollout_lines(
 
 
 def _status_lines(
-    cluster: Cluster, upgrade: Upgrade, verdict: ClusterVerdict
+    cluster: Cluster, upgrade: Upgrade, verdict: Verdict
 ) -> Iterator[tuple[str, str]]:
     now_ms = cluster.now_ms
     if cluster.live is False:
@@ -199,8 +211,7 @@ def _status_lines(
         note = f": {plain(job.note)}" if job.note else ""
         yield "job", f"{plain(job.name)}: {plain(job.state)}{where}{note}"
     yield from _upgrade_lines(cluster, "unfinished" if verdict.stopped else "in progress")
-    if upgrade.rollout is not None:
-        yield from _rollout_lines(upgrade.rollout, plain(verdict.shown_text), now_ms)
+    yield from _rollout_lines(upgrade, plain(verdict.text), now_ms)
     for hold in cluster.holds:
         yield "hold", descriptions.hold_text(hold, now_ms)
     for freeze in cluster.freezes:

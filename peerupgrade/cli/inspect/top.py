@@ -19,26 +19,27 @@ from rich.segment import Segment
 from rich.table import Table
 from rich.text import Text
 
-from peerupgrade.api.assessing import assess_answers
+from peerupgrade.api.assessed import assessment_of
 from peerupgrade.api.structs.members import Member, Members
-from peerupgrade.api.structs.status import Cluster
+from peerupgrade.api.structs.status import Assessment, Cluster
 from peerupgrade.api.structs.upgrade import RolloutMember, Upgrade
 from peerupgrade.cli.inspect.members import state_text
-from peerupgrade.cli.options.target import Target, choose
+from peerupgrade.cli.options.target import Target, choose_for_verdict
 from peerupgrade.cli.terminal import descriptions
 from peerupgrade.cli.terminal.assessment import remark_lines
 from peerupgrade.cli.terminal.quitting import cancelled_by_q
 from peerupgrade.cli.terminal.rollout_progress import goal_text, has_step, rollout_text, step_text
 from peerupgrade.cli.terminal.values import age, moment, plain, span
-from peerupgrade.core.assessment.assess import Assessment
+from peerupgrade.core.assessment.concerns import shown_concerns
 from peerupgrade.core.assessment.member_states import MemberState
+from peerupgrade.core.assessment.values import State
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
 
 _INTERVAL_S = 1.0
 _OLD_S = 3.0
 _MEMBER_LINES_MIN = 3  # headings, the worst member, and how many more there are
 _GOOD, _BUSY, _BAD, _DIM = "green", "cyan", "bold red", "dim"
-_HEADLINES = {"well": _GOOD, "urgent": _BAD}
+_HEADLINES = {State.WELL: _GOOD, State.ACTION_NEEDED: _BAD}
 _ROLLOUT_STYLES = {"done": _GOOD, "in_progress": _BUSY, "skipped": _DIM}
 
 Line = list[Segment]
@@ -74,11 +75,11 @@ async def show_live_screen(target: Target) -> int:
 
 
 async def _ask(target: Target) -> Answers:
-    chosen = choose(target)
+    chosen = choose_for_verdict(target)
     client = chosen.client
     cluster, members = await client.cluster(), await client.members()
     upgrade = await client.upgrade()
-    assessment = assess_answers(upgrade, members.members, await client.why())
+    assessment = assessment_of(upgrade)
     return Answers(chosen.cluster, cluster, members, upgrade, assessment, time.monotonic())
 
 
@@ -122,7 +123,7 @@ class TopScreen:
         verdict = answers.assessment.verdict
         name = f"{plain(answers.cluster_name)}: " if answers.cluster_name else ""
         yield Text(
-            f"{name}{plain(verdict.shown_text)}",
+            f"{name}{plain(verdict.text)}",
             style=_HEADLINES.get(verdict.state, "bold"),
             no_wrap=True,
             overflow="ellipsis",
@@ -188,7 +189,7 @@ def _pair(name: str, value: str, style: str = "") -> Text:
 
 
 def _blockers(answers: Answers) -> Iterator[RenderableType]:
-    for concern in answers.assessment.concerns:
+    for concern in shown_concerns(answers.assessment.blockers):
         yield Text(
             descriptions.concern_title(concern, answers.upgrade.now_ms),
             style=_BAD if concern.urgent else "bold",
@@ -196,7 +197,7 @@ def _blockers(answers: Answers) -> Iterator[RenderableType]:
         yield from (
             Padding(Text(line), (0, 0, 0, 4)) for line in descriptions.concern_lines(concern)
         )
-    for name, text in remark_lines(answers.assessment, answers.assessment.verdict.shown_text):
+    for name, text in remark_lines(answers.assessment, answers.assessment.verdict.text):
         yield _pair(name, text)
 
 
@@ -220,7 +221,7 @@ def _rows(answers: Answers) -> list[_Row]:
     in_rollout = {part.name: part for part in rollout.members} if rollout is not None else {}
     urgent = {
         name
-        for concern in answers.assessment.concerns
+        for concern in answers.assessment.blockers
         if concern.urgent
         for name in concern.subjects
     }

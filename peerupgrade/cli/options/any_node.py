@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
@@ -19,31 +19,45 @@ R = TypeVar("R")
 _ANSWER_S = 2.0
 
 
+class Check(Protocol):
+    """Decides whether a request may be sent to a local node."""
+
+    async def __call__(self, *, is_order: bool) -> None:
+        """Raise a `PeerUpgradeError` if it may not. `is_order` says that it changes something."""
+
+
 class AnyNodeClient(Client):
     """Asks the first of some local nodes that answers; if none does, the first of all.
 
     The node is chosen before the first request. Repeating a request elsewhere after a timeout would
     be simpler, but a frozen node could still carry out that command when it wakes.
+
+    `check` is awaited before each request, and may refuse it.
     """
 
-    def __init__(self, nodes: Sequence[Running], token: str = "") -> None:
+    def __init__(
+        self, nodes: Sequence[Running], token: str = "", check: Check | None = None
+    ) -> None:
+        self._check = check
         self._candidates = [client_of(node, token) for node in nodes]
         self._adopt(self._candidates[0])
 
     async def call(self, endpoint: Endpoint[Any, Q, R], request: Q) -> R:
         """Like `Client.call`."""
-        await self._choose()
+        await self._prepare(endpoint)
         return await super().call(endpoint, request)
 
     async def stream(self, endpoint: Endpoint[Any, Q, R], request: Q) -> AsyncGenerator[R]:
         """Like `Client.stream`."""
-        await self._choose()
+        await self._prepare(endpoint)
         async with aclosing(super().stream(endpoint, request)) as events:
             async for event in events:
                 yield event
 
-    async def _choose(self) -> None:
-        for client in self._candidates:
+    async def _prepare(self, endpoint: Endpoint[Any, Any, Any]) -> None:
+        if self._check is not None:
+            await self._check(is_order=endpoint.is_order)
+        for client in self._candidates if len(self._candidates) > 1 else ():
             if await _answers(client):
                 self._adopt(client)
                 break

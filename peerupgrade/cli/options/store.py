@@ -63,6 +63,15 @@ def visit_configured(
     raise no_node
 
 
+@cache
+def visit_beside(store: str, cluster: str) -> Visitor | None:
+    """Return the helper that answers from the store of an older node; None if it cannot."""
+    try:
+        return visit_given(store, cluster)
+    except PeerUpgradeError:  # this user may not know the store's password, for example
+        return None
+
+
 def without_password(store: str) -> str:
     """Return a value for `--store` that can be shown."""
     url = parse_store_url(store)

@@ -6,7 +6,7 @@ Annotations are not postponed here, because cyclopts would resolve them in the m
 import asyncio
 import re
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
 
@@ -19,11 +19,11 @@ from peerupgrade.api.discovery import Running, directory_of_nodes, find_reachabl
 from peerupgrade.base.reading.texts import variable, visible_variable
 from peerupgrade.cli.options.any_node import AnyNodeClient, client_of
 from peerupgrade.cli.options.common import flag, option
+from peerupgrade.cli.options.other_store import StoreCheck, has_other_address
 from peerupgrade.cli.terminal.remedies import keep_options
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
-from peerupgrade.settings import is_loopback
 
 if TYPE_CHECKING:
     from peerupgrade.runtime.visitor import Visitor
@@ -122,6 +122,7 @@ class ChosenNode:
     cluster: str = ""
     visitor: "Visitor | None" = None
     running: Running | None = None
+    check: StoreCheck | None = None
 
 
 # Each command runs in a task of its own, so the next one in the same process chooses afresh.
@@ -159,6 +160,30 @@ def choose(target: AskedNode, *, or_store: bool = True, needs_cluster: bool = Tr
     return chosen
 
 
+def connect_for_verdict(target: AskedNode) -> Client:
+    """Return the client of `choose_for_verdict`."""
+    return choose_for_verdict(target).client
+
+
+def choose_for_verdict(target: AskedNode) -> ChosenNode:
+    """Like `choose`, but ask the store in place of a local node with 0.6.0, if that is possible.
+
+    Such a node makes no verdict, and cannot choose among the cases of a rollback.
+    """
+    chosen = choose(target)
+    running = chosen.running
+    if running is None or running.assesses or not running.store or target.node:
+        return chosen
+    from peerupgrade.cli.options.store import visit_beside
+
+    visitor = visit_beside(running.store, running.cluster)
+    if visitor is None:
+        return chosen
+    stand_in = replace(running, url=visitor.client().url, token=visitor.settings.token)
+    client = AnyNodeClient([replace(stand_in, certificate="")], check=chosen.check)
+    return ChosenNode(client, running.cluster, visitor)
+
+
 def _choose_first(target: AskedNode, *, or_store: bool, needs_cluster: bool) -> ChosenNode:
     if target.store:
         if target.server or target.node:
@@ -180,14 +205,10 @@ def _choose_first(target: AskedNode, *, or_store: bool, needs_cluster: bool) -> 
         from peerupgrade.cli.options.store import visit_configured
 
         return _through(visit_configured(target.cluster, no_node))
-    running = matching[0]
-    if not target.node and _names_other_store(variable("PEERUPGRADE_STORE"), running):
-        print_message(
-            f"warning: PEERUPGRADE_STORE is ignored, because node {running.name} of cluster"
-            f" {running.cluster} runs here. That node uses another store. To ask the store of the"
-            " variable, add --store URL."
-        )
-    return _any_of(matching)
+    named, check = variable("PEERUPGRADE_STORE"), None
+    if not target.node and has_other_address(named, matching[0]):
+        check = StoreCheck(named, matching[0])
+    return _any_of(matching, check)
 
 
 def _choose_again(target: AskedNode, first: ChosenNode, *, or_store: bool) -> ChosenNode:
@@ -202,13 +223,13 @@ def _choose_again(target: AskedNode, first: ChosenNode, *, or_store: bool) -> Ch
     nodes = [node for node in here if _are_peers(began, node)]
     try:
         _check_not_only_others(began, nodes, here)
-        return _any_of(_match(nodes, target))
+        return _any_of(_match(nodes, target), first.check)
     except (NotFoundError, UnavailableError) as no_node:
         if target.node or not or_store:
             raise
         from peerupgrade.cli.options.store import visit_configured
 
-        is_other = partial(_names_other_store, running=began)
+        is_other = partial(has_other_address, running=began)
         return _through(visit_configured(began.cluster, no_node, is_other))
 
 
@@ -225,32 +246,15 @@ def _are_peers(one: Running, other: Running) -> bool:
     """True unless two local nodes are known to differ in their cluster or its store."""
     if one.store == "":  # it has started its own
         return one.cluster == other.cluster and not other.store
-    return one.cluster == other.cluster and not _names_other_store(one.store, other)
+    return one.cluster == other.cluster and not has_other_address(one.store, other)
 
 
-def _any_of(matching: list[Running]) -> ChosenNode:
-    running, token = matching[0], visible_variable("PEERUPGRADE_TOKEN")
+def _any_of(matching: list[Running], check: StoreCheck | None) -> ChosenNode:
     # Clusters on different stores may have the same name, and a command must not go to another.
-    alike = [node for node in matching if node.store == running.store]
-    client = AnyNodeClient(alike, token) if len(alike) > 1 else client_of(running, token)
-    return ChosenNode(client, running.cluster, running=running)
-
-
-def _names_other_store(named: str, running: Running) -> bool:
-    """True if a URL is known to differ from a node's store. Host names are not resolved."""
-    if not named:
-        return False
-    from peerupgrade.adapters.redis.url import parse_store_url
-
-    def place(store: str) -> object:
-        url = parse_store_url(store)
-        hosts = {("" if is_loopback(host) else host, port) for host, port in url.hosts}
-        return hosts, url.path, url.service, url.db
-
-    try:
-        return place(named) != (place(running.store) if running.store else None)
-    except ConfigError:  # the command does not use the variable, so it must not fail over it
-        return False
+    alike = [node for node in matching if node.store == matching[0].store]
+    alike.sort(key=lambda node: not node.assesses)
+    client = AnyNodeClient(alike, visible_variable("PEERUPGRADE_TOKEN"), check)
+    return ChosenNode(client, alike[0].cluster, running=alike[0], check=check)
 
 
 def node_at(url: str) -> ChosenNode:
@@ -263,6 +267,11 @@ def node_at(url: str) -> ChosenNode:
     return ChosenNode(Client(url, token, client_certificate=own_certificate()))
 
 
+def without_credentials(url: str) -> str:
+    """Return the URL of a node as it may be shown."""
+    return re.sub(r"^(\w+://)?.*@", r"\1", url)
+
+
 def _through(visitor: "Visitor") -> ChosenNode:
     return ChosenNode(visitor.client(), visitor.settings.cluster, visitor)
 
@@ -271,7 +280,7 @@ def _typed_options(target: AskedNode) -> dict[str, str]:
     """Return the options that another command in this shell needs to reach the same node."""
     options = {"--node": target.node}
     if target.server != variable("PEERUPGRADE_SERVER"):
-        options["--server"] = re.sub(r"^(\w+://)?.*@", r"\1", target.server)
+        options["--server"] = without_credentials(target.server)
     if target.store:
         from peerupgrade.cli.options.store import without_password
 

@@ -1,47 +1,18 @@
-"""Asks a node for all that the assessment needs, and lays out its result for the commands."""
+"""Lays out the parts of a node's assessment that several commands print."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from peerupgrade.api.assessing import assess_answers
+from peerupgrade.api.assessed import assessment_of
 from peerupgrade.api.client import Client
-from peerupgrade.api.structs.status import Finding, Why
-from peerupgrade.api.structs.upgrade import Upgrade
+from peerupgrade.api.structs.status import Assessment, Finding, Note
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.core.assessment.assess import Assessment
-from peerupgrade.core.assessment.outcome import Goal
-from peerupgrade.core.assessment.seen import Note
 from peerupgrade.errors import NotFoundError, UnavailableError
 
 _WARNINGS_MAX = 5
-
-
-async def ask_for_assessment(
-    client: Client, upgrade: Upgrade, why: Why | None = None, goal: Goal | None = None
-) -> Assessment:
-    """Assess the cluster in the state of `upgrade`, and ask the node for what that lacks.
-
-    `client.received` stays as it was, because --json prints it.
-    """
-    received, members = client.received, None
-    if upgrade.live is not False:  # otherwise each request would wait for the store again
-        members = (await client.members()).members
-        why = why or await client.why()
-    client.received = received
-    return assess_answers(upgrade, members, why, goal)
-
-
-async def assess_beside(client: Client, upgrade: Upgrade, goal: Goal | None = None) -> Assessment:
-    """Like `ask_for_assessment`, for a command that must not fail if the node stops just now."""
-    received = client.received
-    with suppress(NotFoundError, UnavailableError):
-        return await ask_for_assessment(client, upgrade, goal=goal)
-    client.received = received
-    print_message("warning: the node has not listed the members, so their state is not checked")
-    return assess_answers(upgrade, None, None, goal)
 
 
 def remark_lines(assessment: Assessment, verdict: str = "") -> list[tuple[str, str]]:
@@ -84,5 +55,5 @@ async def print_problems(client: Client, told: str = "") -> None:
     Warnings that are in the text `told` are left out.
     """
     with suppress(NotFoundError, UnavailableError):  # the wait has succeeded all the same
-        assessment = await ask_for_assessment(client, await client.upgrade())
+        assessment = assessment_of(await client.upgrade())
         print_as_messages((*warning_lines(assessment.problems, told), *unchecked_lines(assessment)))

@@ -6,12 +6,11 @@ from collections.abc import Iterable, Iterator
 
 from peerupgrade.api.screen_words import ON_UNHEALTHY, shown_author, shown_code
 from peerupgrade.api.structs.conversion import CollectionProgress
-from peerupgrade.api.structs.status import Finding, Hold, Repartition
+from peerupgrade.api.structs.status import Concern, Finding, Hold, Repartition
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.show import print_item
 from peerupgrade.cli.terminal.values import age, moment, plain, span
-from peerupgrade.core.assessment.concerns import Concern
 from peerupgrade.core.calendar.windows import with_zones
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy, to_options

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from peerupgrade.api.assessing import concerns_of, seen_in
+from peerupgrade.api.assessed import concerns_of
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
 from peerupgrade.cli.terminal.values import plain, span
-from peerupgrade.core.assessment.outcome import is_outdated
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names, names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.step_names import shown_step
@@ -60,7 +59,7 @@ def with_failed_nodes(text: str, upgrade: Upgrade) -> str:
 
 def timeout_text(upgrade: Upgrade) -> str:
     """Say what `--wait` was still waiting for when its time was over."""
-    if is_outdated(seen_in(upgrade)):
+    if upgrade.is_outdated:
         return "the store does not answer or is not verified, so the outcome is not known"
     if upgrade.rollout is not None:
         return "the rollout goes on"

@@ -4,17 +4,39 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
-from peerupgrade.core.assessment.seen import SeenBlocker
-from peerupgrade.core.explain.notifications import VARIANTS_MAX
-from peerupgrade.core.explain.several_nodes import grouping_key, shared_words
+from peerupgrade.core.explain.several_nodes import VARIANTS_MAX, Worded, grouping_key, shared_words
 from peerupgrade.core.model.ways import Act, Ways
 from peerupgrade.core.reasons import member_reasons, rollout_reasons
 
 # These begin as waits, because a restart causes them, too. But a host may have died.
 _SILENCES = (member_reasons.unresponsive.code, rollout_reasons.member_down.code)
+
+
+class Groupable(Worded, Protocol):
+    """A blocker of the core, or of a response that has no assessment, such as a plan."""
+
+    @property
+    def code(self) -> str: ...  # noqa: D102
+    @property
+    def since_ms(self) -> int | None: ...  # noqa: D102
+    @property
+    def in_progress(self) -> bool: ...  # noqa: D102
+    @property
+    def is_urgent(self) -> bool: ...  # noqa: D102
+    @property
+    def actions(self) -> tuple[str, ...]: ...  # noqa: D102
+
+
+class _Coded(Protocol):
+    @property
+    def code(self) -> str: ...
+
+
+_C = TypeVar("_C", bound=_Coded)
 
 
 class Concern(Struct, frozen=True):
@@ -46,16 +68,16 @@ class Concern(Struct, frozen=True):
         return self.code in _SILENCES
 
 
-def find_concerns(blockers: Iterable[SeenBlocker]) -> tuple[Concern, ...]:
+def find_concerns(blockers: Iterable[Groupable]) -> tuple[Concern, ...]:
     """Group the blockers, the most urgent group first.
 
     The number of groups for each kind of blocker is limited: any further blockers of that kind are
     merged into one last concern.
     """
-    groups: dict[tuple[object, str], list[SeenBlocker]] = {}
+    groups: dict[tuple[object, str], list[Groupable]] = {}
     variants = Counter[object]()
     for blocker in blockers:
-        kind = (blocker.code, blocker.in_progress, blocker.urgent)
+        kind = (blocker.code, blocker.in_progress, blocker.is_urgent)
         text = grouping_key(blocker)
         if (kind, text) not in groups:
             variants[kind] += 1
@@ -65,12 +87,12 @@ def find_concerns(blockers: Iterable[SeenBlocker]) -> tuple[Concern, ...]:
     return tuple(sorted(concerns, key=lambda concern: (not concern.urgent, concern.in_progress)))
 
 
-def shown_concerns(concerns: Iterable[Concern]) -> tuple[Concern, ...]:
+def shown_concerns(concerns: Iterable[_C]) -> tuple[_C, ...]:
     """Leave out the mere fact that a rollout is in progress, which the verdict says already."""
     return tuple(one for one in concerns if one.code != rollout_reasons.under_way.code)
 
 
-def _concern(group: Sequence[SeenBlocker], *, are_equal: bool) -> Concern:
+def _concern(group: Sequence[Groupable], *, are_equal: bool) -> Concern:
     first, names = group[0], tuple(blocker.subject for blocker in group if blocker.subject)
     evidence, remedy = shared_words(group, are_equal=are_equal)
     return Concern(
@@ -81,7 +103,7 @@ def _concern(group: Sequence[SeenBlocker], *, are_equal: bool) -> Concern:
         remedy=remedy,
         ways=tuple(way.on(names, first.subject) for way in first.ways) if are_equal else first.ways,
         in_progress=first.in_progress,
-        urgent=first.urgent,
+        urgent=first.is_urgent,
         # A button acts on every node of the group.
         actions=tuple(name for name in first.actions if all(name in one.actions for one in group)),
     )

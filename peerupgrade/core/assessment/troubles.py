@@ -5,21 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from peerupgrade.core.assessment.concerns import Concern
+from peerupgrade.core.assessment.facts import Facts, Standing
 from peerupgrade.core.assessment.member_states import MemberState, shown_state
-from peerupgrade.core.assessment.seen import Note, Seen, SeenMember
+from peerupgrade.core.assessment.values import MEMBERS, Note
 from peerupgrade.core.model.names import names_in_prose
 
-MEMBERS = "members"  # the subject of the warnings that the states of members cause
 
-
-def troubles_of(seen: Seen, blockers: Sequence[Concern]) -> tuple[Note, ...]:
+def troubles_of(
+    facts: Facts, blockers: Sequence[Concern], findings: Sequence[Note]
+) -> tuple[Note, ...]:
     """Return the node's findings, and a warning about each trouble that nothing else tells of."""
     # A member with a slot is down on purpose, and the rollout or its script answers for it.
-    members = [one for one in seen.current_members if not one.has_slot]
+    members = [one for one in facts.current_members if not one.has_slot]
     awaited = {name for one in blockers for name in one.subjects}
     silent = {name for one in blockers if one.is_silence for name in one.subjects}
     faulty = {name for one in blockers if one.is_fault for name in one.subjects}
-    faulty.update(one.subject for one in seen.findings)
+    faulty.update(one.subject for one in findings)
     awaited |= faulty
     # Any blocker explains why a member is away or stands by, but few explain why it is broken.
     told: dict[str, set[str]] = {
@@ -33,14 +34,13 @@ def troubles_of(seen: Seen, blockers: Sequence[Concern]) -> tuple[Note, ...]:
         if one.state != MemberState.SERVING and one.name not in told.get(one.state, awaited)
     ]
     serving = {one.name for one in members if one.state == MemberState.SERVING} - faulty
-    # These clauses begin with the name of a member.
-    failing = (text for text in seen.failing if text.partition(" ")[0] in serving)
+    failing = (text for name, text in facts.failing.items() if name in serving)
     hint = "see peerupgrade members"
     own = (Note(MEMBERS, text, hint) for text in (*state_texts(unwell), *failing))
-    return (*own, *seen.findings)
+    return (*own, *findings)
 
 
-def state_texts(members: Iterable[SeenMember]) -> Iterator[str]:
+def state_texts(members: Iterable[Standing]) -> Iterator[str]:
     """Yield a clause for each state that these members are in, such as "n1 and n2 are away"."""
     by_state: dict[str, list[str]] = {}
     for member in members:

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from peerupgrade.core.assessment.facts import Standing
 from peerupgrade.core.assessment.member_states import MemberState
-from peerupgrade.core.assessment.seen import Note, Seen, SeenMember
-from peerupgrade.core.explain.notifications import VARIANTS_MAX
-from peerupgrade.core.model.evidence import ReleaseEvidence
+from peerupgrade.core.assessment.values import Note
+from peerupgrade.core.explain.several_nodes import VARIANTS_MAX
+from peerupgrade.core.model.evidence import ReleaseEvidence, release_evidence
 from peerupgrade.core.model.member import HealthState
 from peerupgrade.core.model.names import names_in_prose
 
@@ -21,15 +22,14 @@ _WORKS = f"whether the program works on {_NODES}"
 _RELEASE = f"which release runs on {_NODES}"
 
 
-def unchecked_of(members: Iterable[SeenMember]) -> tuple[Note, ...]:
+def unchecked_of(members: Iterable[Standing]) -> tuple[Note, ...]:
     """Return one note for each gap in the evidence, with all the members that have it."""
-    registered = (member for member in members if member.registered is not False)
-    return _merged((member.name, gap) for member in registered for gap in _gaps(member))
+    return _merged((one.name, gap) for one in members for gap in _gaps(one))
 
 
-def _gaps(member: SeenMember) -> Iterator[Note]:
-    health = member.health
-    if member.release_evidence == ReleaseEvidence.NOT_CHECKED:
+def _gaps(one: Standing) -> Iterator[Note]:
+    member, health = one.member, one.member.health
+    if release_evidence(member) is ReleaseEvidence.NOT_CHECKED:
         if health is None:
             yield Note(NOT_CHECKED, _WORKS, "set health_url, health_command or run")
         yield Note(NOT_CHECKED, _RELEASE, "set version_url or version_command")
@@ -46,26 +46,26 @@ def _gaps(member: SeenMember) -> Iterator[Note]:
                 f"{_WORKS}, because {answer.setting} misses its page and gets {answer.text}",
                 "name the health page itself, or send the probe_headers that avoid the redirect",
             )
-    is_in_service = member.state == MemberState.SERVING and not member.has_slot
+    is_in_service = one.state == MemberState.SERVING and not one.has_slot
     if is_in_service and health.state == HealthState.UNKNOWN:
         yield Note(NOT_CHECKED, f"{_WORKS}, whose health is not known yet", "ask again in a moment")
 
 
-def probe_notes(seen: Seen, *, are_healthy: bool) -> tuple[Note, ...]:
+def probe_notes(members: Iterable[Standing], *, are_healthy: bool) -> tuple[Note, ...]:
     """Say what the probes have last received, on the healthy members or on all others."""
     return _merged(
-        (member.name, Note(answer.setting, f"on {_NODES}, it has last received {answer.text}"))
-        for member in seen.current_members
-        if member.health is not None and _is_healthy(member) == are_healthy
-        for answer in member.health.answers
+        (one.name, Note(answer.setting, f"on {_NODES}, it has last received {answer.text}"))
+        for one in members
+        if one.member.health is not None and _is_healthy(one) == are_healthy
+        for answer in one.member.health.answers
     )
 
 
-def _is_healthy(member: SeenMember) -> bool:
+def _is_healthy(one: Standing) -> bool:
     """False for a silent member, too, because its last report says nothing about the present."""
-    health = member.health
+    health = one.member.health
     is_passing = health is not None and health.state == HealthState.HEALTHY and not health.note
-    return is_passing and member.state == MemberState.SERVING
+    return is_passing and one.state == MemberState.SERVING
 
 
 def _merged(notes: Iterable[tuple[str, Note]]) -> tuple[Note, ...]:

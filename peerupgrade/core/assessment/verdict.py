@@ -1,126 +1,130 @@
-"""Says in one line whether an operator must act.
-
-Scripts read the first words of a verdict, so these never change. Whatever qualifies them follows.
-"""
+"""Decides whether an operator must act, and says so in one line."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from itertools import islice
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.assessment.concerns import Concern, shown_concerns
+from peerupgrade.core.assessment.facts import Facts, Standing
 from peerupgrade.core.assessment.member_states import MemberState
-from peerupgrade.core.assessment.seen import Note, Seen, SeenEnd, SeenMember, SeenRollout
-from peerupgrade.core.assessment.troubles import MEMBERS, state_texts
-from peerupgrade.core.explain.notifications import VARIANTS_MAX
+from peerupgrade.core.assessment.troubles import state_texts
+from peerupgrade.core.assessment.values import MEMBERS, Note, State, Verdict
+from peerupgrade.core.explain.several_nodes import VARIANTS_MAX
 from peerupgrade.core.model.names import names_in_prose
-from peerupgrade.core.model.rollout_kinds import RolloutOutcome, RolloutPhase
+from peerupgrade.core.model.rollout import EndedRollout
+from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.ways import Act
 from peerupgrade.core.reasons import cluster_reasons, member_reasons, rollout_reasons
+from peerupgrade.core.rollout.progress import outcome
 
-# "In progress" promises that waiting suffices, and that no program is known to fail (R81).
-_IN_PROGRESS, _WAITING, _DEGRADED = "In progress", "Waiting", "Degraded"
-_WELL, _ACTION_NEEDED = "All is well", "Action needed"
+_WORDS = {
+    State.WELL: "All is well",
+    State.IN_PROGRESS: "In progress",
+    State.WAITING: "Waiting",
+    State.STOPPED: "Stopped",
+    State.DEGRADED: "Degraded",
+    State.ACTION_NEEDED: "Action needed",
+}
 _RESTART_MS = 30_000  # a node that is restarted is usually back within this time
 # A healthy node is suspected now and then, and that is decided within seconds.
 _UP = (MemberState.SERVING, MemberState.SUSPECTED)
-_GIVEN_UP = (RolloutOutcome.ABORTED, RolloutOutcome.ROLLED_BACK)
 # An abort leaves mixed releases behind or, if every node had the new release, a hold.
 _LEFT_BEHIND = (member_reasons.older_version.code, cluster_reasons.hold.code)
 
 
-class ClusterVerdict(Struct, frozen=True):
-    """Whether an operator must act, in the wording that each kind of screen needs.
-
-    Attributes:
-        state: `well`, `busy` (an upgrade is unfinished, and nothing is urgent), `urgent` or
-            `unknown`.
-        text: The verdict with its evidence, as released in the HTTP interface.
-        shown_text: The same for screens, which also say that an abort has stopped the upgrade.
-        brief: The verdict without its evidence, for screens that list the blockers below it.
-        of_why: The brief verdict for `why`. That command succeeds if there are no blockers, so it
-            calls any other problem a warning.
-        stopped: Whether an aborted or rolled back rollout has left the upgrade unfinished.
-    """
-
-    state: str
-    text: str
-    shown_text: str
-    brief: str
-    of_why: str
-    stopped: bool
-
-    @property
-    def is_well(self) -> bool:
-        """True if no upgrade is unfinished, and no member is known to be down."""
-        return self.state == "well"
-
-    @property
-    def is_in_progress(self) -> bool:
-        """True if waiting suffices."""
-        return self.shown_text.startswith(_IN_PROGRESS)
-
-
 def verdict_of(
-    seen: Seen, blockers: Sequence[Concern], warnings: Sequence[Note], *, has_unchecked: bool
-) -> ClusterVerdict:
+    facts: Facts, blockers: Sequence[Concern], warnings: Sequence[Note], *, has_unchecked: bool
+) -> Verdict:
     """Return the verdict. "All is well" admits the `warnings`, and that something is unchecked."""
-    well = _WELL + _reservation(warnings, has_unchecked=has_unchecked)
-    state, text = _headline(seen, blockers, well)
-    ended = _stopped_by(seen)
-    shown = brief = text
+    ended = _stopped_by(facts)
+    verdict = (
+        _of_fault(facts, blockers)
+        or _of_upgrade(facts, blockers, ended)
+        or _of_members(facts)
+        or _well(warnings, has_unchecked=has_unchecked)
+    )
+    return replace(verdict, stopped=ended is not None)
+
+
+def _verdict(state: State, evidence: str, brief: str | None = None) -> Verdict:
+    """Word a verdict. `brief` follows its first words where the evidence is left out."""
+    text = f"{_WORDS[state]}: {evidence}"
+    return Verdict(state, text, text if brief is None else _WORDS[state] + brief, evidence)
+
+
+def _of_fault(facts: Facts, blockers: Sequence[Concern]) -> Verdict | None:
+    """Return the verdict if something has gone wrong that nothing repairs."""
+    if urgent := [one for one in shown_concerns(blockers) if one.urgent]:
+        more = sum(len(one.subjects) or 1 for one in urgent[1:])
+        also, names = f"; and {more} more" if more else "", _awaited(urgent)
+        return _verdict(State.ACTION_NEEDED, urgent[0].evidence + also, names and f" for {names}")
+    if facts.failed_jobs:  # a routine wait, such as a bake time, must not hide them
+        return _verdict(State.ACTION_NEEDED, _first_few(facts.failed_jobs))
+    return None
+
+
+def _of_upgrade(
+    facts: Facts, blockers: Sequence[Concern], ended: EndedRollout | None
+) -> Verdict | None:
+    """Return the verdict while an upgrade or a rollout is unfinished."""
     concerns = shown_concerns(blockers)
-    if text.startswith(_DEGRADED):
-        brief = f"{_DEGRADED}: {'; '.join(seen.failing[:VARIANTS_MAX])}"
-    elif state == "busy" and seen.rollout and seen.rollout.phase is RolloutPhase.ABORTED:
-        shown = brief = "Stopping: the rollout was aborted"
-    elif state == "busy" and ended is not None:
-        shown = brief = f"Stopped: the rollout to {ended.version} was {ended.outcome}"
-    elif concerns and (concerns[0].urgent or not seen.failed_jobs):
-        brief = _brief(concerns, seen.rollout, _is_held_up(blockers))
-    of_why = brief
-    if seen.blockers == ():  # a rollout can only have begun after the blockers were read
-        _, of_why = _headline(replace(seen, rollout=None), (), well)
-        if of_why.startswith((_ACTION_NEEDED, _IN_PROGRESS)):
-            of_why = f"Warning: {of_why.partition(': ')[2]}"
-    return ClusterVerdict(state, text, shown, brief, of_why, stopped=ended is not None)
+    stuck = [one for one in concerns if not one.ends_by_itself]
+    progress = _progress(facts)
+    phrases = [*progress, *(one.evidence for one in (stuck or concerns)[:1])]
+    if not phrases:
+        return None
+    evidence = "; ".join(phrases)
+    if failing := _first_few(facts.failing.values()):
+        return _verdict(State.DEGRADED, f"{failing}; {evidence}", f": {failing}")
+    if facts.rollout is not None and facts.rollout.phase is RolloutPhase.ABORTED:
+        text = "Stopping: the rollout was aborted"
+        return Verdict(State.STOPPED, text, text, evidence)
+    if ended is not None:
+        return _verdict(State.STOPPED, f"the rollout to {ended.version} was {outcome(ended)}")
+    names = _awaited(stuck or concerns)
+    if stuck or (concerns and _is_held_up(blockers)):
+        return _verdict(State.WAITING, evidence, f" for {names or 'an operator'}")
+    brief = f": {progress[0]}" if progress else names and f": waiting for {names}"
+    return _verdict(State.IN_PROGRESS, evidence, brief)
 
 
-def _reservation(warnings: Sequence[Note], *, has_unchecked: bool) -> str:
-    if doubts := [one.text for one in warnings if one.subject == MEMBERS]:
-        return f", but {'; '.join(doubts[:VARIANTS_MAX])}"
-    if warnings:
-        return f", apart from {counted(len(warnings), 'warning')}"
-    return ", as far as checked" if has_unchecked else ""
+def _of_members(facts: Facts) -> Verdict | None:
+    """Judge a cluster without blockers by its failed starts and the members that do not serve."""
+    if facts.members is None:
+        text = "The state of the cluster is not known"
+        return Verdict(State.UNKNOWN, text, text)
+    down = [one for one in facts.members if one.state not in _UP]
+    lasting = [one for one in down if not _may_pass(one, facts.now_ms)]
+    if clauses := (*facts.failed_starts[:VARIANTS_MAX], *state_texts(lasting or down)):
+        state = State.ACTION_NEEDED if lasting or facts.failed_starts else State.IN_PROGRESS
+        return _verdict(state, "; ".join(clauses))
+    if not facts.members:  # a service may be scaled to zero
+        text = "The cluster has no members"
+        return Verdict(State.UNKNOWN, text, text, "no member is left")
+    return None
 
 
-def _headline(seen: Seen, blockers: Sequence[Concern], well: str) -> tuple[str, str]:
-    """Return the state and the text of the verdict; the text is `well` if nothing is wrong."""
-    if seen.blockers is None:
-        return "unknown", "The state of the cluster is not known"
-    concerns = shown_concerns(blockers)
-    if concerns and concerns[0].urgent:
-        more = sum(len(concern.subjects) or 1 for concern in concerns[1:] if concern.urgent)
-        also = f"; and {more} more" if more else ""
-        return "urgent", f"{_ACTION_NEEDED}: {concerns[0].evidence}{also}"
-    if seen.failed_jobs:  # a routine wait, such as a bake time, must not hide them
-        return "urgent", f"{_ACTION_NEEDED}: {'; '.join(seen.failed_jobs[:VARIANTS_MAX])}"
-    stuck = [concern for concern in concerns if not concern.ends_by_itself]
-    phrases = [*_progress(seen.rollout), *(one.evidence for one in (stuck or concerns)[:1])]
-    # The blockers may tell of a rollout that had ended when `rollout` was read.
-    phrases = phrases or [blocker.evidence for blocker in blockers[:1]]
-    if phrases:
-        is_stuck = stuck or (concerns and _is_held_up(blockers))
-        word = _DEGRADED if seen.failing else _WAITING if is_stuck else _IN_PROGRESS
-        return "busy", f"{word}: {'; '.join((*seen.failing[:VARIANTS_MAX], *phrases))}"
-    return _headline_of_members(seen, well)
+def _well(warnings: Sequence[Note], *, has_unchecked: bool) -> Verdict:
+    text = _WORDS[State.WELL]
+    if doubts := _first_few(one.text for one in warnings if one.subject == MEMBERS):
+        text += f", but {doubts}"
+    elif warnings:
+        text += f", apart from {counted(len(warnings), 'warning')}"
+    elif has_unchecked:
+        text += ", as far as checked"
+    return Verdict(State.WELL, text, text)
 
 
-def _progress(rollout: SeenRollout | None) -> list[str]:
-    if rollout is None or rollout.done is None:
+def _first_few(clauses: Iterable[str]) -> str:
+    return "; ".join(islice(clauses, VARIANTS_MAX))
+
+
+def _progress(facts: Facts) -> list[str]:
+    if (rollout := facts.rollout) is None:
         return []
     return [f"{rollout.done} of {rollout.total} nodes {'is' if rollout.done == 1 else 'are'} done"]
 
@@ -131,30 +135,22 @@ def _is_held_up(blockers: Sequence[Concern]) -> bool:
     return any(way.act != Act.WAIT for one in own for way in one.ways[:1])
 
 
-def _stopped_by(seen: Seen) -> SeenEnd | None:
+def _stopped_by(facts: Facts) -> EndedRollout | None:
     """Return the aborted or rolled back rollout that has left the upgrade unfinished, if any."""
-    last = seen.last_rollout
-    if seen.rollout is not None or last is None or last.outcome not in _GIVEN_UP:
+    last = facts.last_rollout
+    if facts.rollout is not None or last is None or last.phase.goes_forward:
         return None
     for code in _LEFT_BEHIND:
-        if began_ms := [one.since_ms or 0 for one in seen.blockers or () if one.code == code]:
+        if began_ms := [one.since_ms or 0 for one in facts.blockers if one.code == code]:
             # What began after the end of that rollout belongs to another upgrade.
-            return last if min(began_ms) <= (last.ended_at_ms or 0) else None
+            return last if min(began_ms) <= last.ended_at_ms else None
     return None
 
 
-def _brief(concerns: Sequence[Concern], rollout: SeenRollout | None, is_held_up: bool) -> str:
-    urgent = [concern for concern in concerns if concern.urgent]
-    stuck = [concern for concern in concerns if not concern.ends_by_itself]
-    awaited = (one for one in urgent or stuck or concerns if not _has_right_release(one))
-    names = list(dict.fromkeys(name for one in awaited for name in one.subjects))
-    if urgent:
-        return f"{_ACTION_NEEDED} for {names_in_prose(names)}" if names else _ACTION_NEEDED
-    if stuck or is_held_up:
-        return f"{_WAITING} for {names_in_prose(names) or 'an operator'}"
-    if progress := _progress(rollout):
-        return f"{_IN_PROGRESS}: {progress[0]}"
-    return f"{_IN_PROGRESS}: waiting for {names_in_prose(names)}" if names else _IN_PROGRESS
+def _awaited(concerns: Iterable[Concern]) -> str:
+    """Name the nodes that these blockers wait for; "" if they concern none."""
+    awaited = (one for one in concerns if not _has_right_release(one))
+    return names_in_prose(list(dict.fromkeys(name for one in awaited for name in one.subjects)))
 
 
 def _has_right_release(concern: Concern) -> bool:
@@ -166,28 +162,12 @@ def _has_right_release(concern: Concern) -> bool:
     )
 
 
-def _headline_of_members(seen: Seen, well: str) -> tuple[str, str]:
-    """Judge a cluster without blockers by its failed starts and the members that do not serve."""
-    down = [member for member in seen.registered if member.state not in _UP]
-    if not (down or seen.failed_starts):
-        if seen.members is not None and not seen.registered:  # a service may be scaled to zero
-            return "unknown", "The cluster has no members"
-        return "well", well
-    lasting = [member for member in down if not _may_pass(member, seen.now_ms)]
-    text = "; ".join((*seen.failed_starts[:VARIANTS_MAX], *state_texts(lasting or down)))
-    if lasting or seen.failed_starts:
-        return "urgent", f"{_ACTION_NEEDED}: {text}"
-    return "busy", f"{_IN_PROGRESS}: {text}"
-
-
-def _may_pass(member: SeenMember, now_ms: int | None) -> bool:
+def _may_pass(one: Standing, now_ms: int) -> bool:
     """True if a member's outage is probably planned or brief, so that nobody needs to act.
 
     That is so if it has a slot, may just be restarting, or is a dead ephemeral node, which the
     cluster forgets by itself.
     """
-    is_ephemeral = member.policy == "serve"
-    if member.has_slot or (is_ephemeral and member.state == MemberState.FAILED):
+    if one.has_slot or (one.member.ephemeral and one.state == MemberState.FAILED):
         return True
-    is_recent = now_ms is not None and now_ms < (member.state_since_ms or 0) + _RESTART_MS
-    return is_recent and member.state != MemberState.UNHEALTHY
+    return now_ms < one.since_ms + _RESTART_MS and one.state != MemberState.UNHEALTHY

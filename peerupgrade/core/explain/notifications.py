@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.core.explain.several_nodes import grouping_key, shared_words
+from peerupgrade.core.explain.several_nodes import VARIANTS_MAX, grouping_key, shared_words
 from peerupgrade.core.model.history import HistoryKind, change_text
 from peerupgrade.core.model.notes import RollbackScope
 from peerupgrade.core.raising.acting import DecisionKind
@@ -50,7 +50,6 @@ POSITION = "history"  # the key of the newest history entry that was sent, or ha
 _FAILED = "failed:"  # the prefix of the keys of notifications that must be repeated
 _RECENT_MS = 60_000  # the first master sends nothing older
 _ELECTED_AGAIN_MS = 300_000  # a master that is elected again within this time is no news
-VARIANTS_MAX = 5  # with more different texts, all blockers of one kind are combined anyway
 
 # The notes in the store: a history id under `POSITION`, a time for the code and subject of each
 # blocker that was sent, and the notifications that have failed.

@@ -14,6 +14,7 @@ from typing import Protocol
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.ways import Ways, in_words
 
+VARIANTS_MAX = 5  # with more different texts, all blockers of one kind are combined anyway
 _SECONDS = re.compile(r"\b(\d+) s\b")  # nodes that fail together differ by a second or two
 
 

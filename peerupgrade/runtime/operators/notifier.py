@@ -1,6 +1,7 @@
 """Sends notifications about the cluster to a receiver while this node is the master.
 
-`core.explain.notifications` decides what is worth a notification.
+`core.explain.notifications` decides what is worth a notification, and the verdict whether the
+cluster is blocked.
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ import logging
 from dataclasses import dataclass, field
 
 from peerupgrade.base.backoff import Backoff
+from peerupgrade.core.assessment.alarms import Alarms
+from peerupgrade.core.assessment.assess import assess
 from peerupgrade.core.explain.notifications import (
     BLOCKED,
     POSITION,
@@ -49,6 +52,7 @@ class Notifier:
     wanted: Notifying
     operations: Operations
     _notified: Notified = field(default_factory=dict)
+    _alarms: Alarms = field(default_factory=Alarms)
     _repeat_after_s: float = _AGAIN.first_s
     _repeat_at_s: float = 0.0  # by the clock of the event loop
     _busy_until_s: float = 0.0  # the receiver has asked for a pause
@@ -86,11 +90,12 @@ class Notifier:
                 await self._repeat(report.now_ms)
             for change in changes:
                 await self._tell(change, {POSITION: change.id})
-            gone = ended_blockers(report.blockers, self._notified)
+            verdict, now_ms = assess(report, self.operations.gossip()).verdict, report.now_ms
+            causes = self._alarms.causes(verdict, report.blockers, now_ms)
+            gone = ended_blockers(causes, self._notified)
             await self._note(dict.fromkeys(gone, ""))
-            if BLOCKED in self.wanted.events:
-                blocked_s, now_ms = self.wanted.blocked_s, report.now_ms
-                overdue = new_blockers(report.blockers, self._notified, blocked_s, now_ms)
+            if BLOCKED in self.wanted.events and not verdict.state.is_fine:
+                overdue = new_blockers(causes, self._notified, self.wanted.blocked_s, now_ms)
                 for blocker, note in overdue:
                     await self._tell(blocker, note)
         changed = lambda: self._revision() != before or not self._is_master()  # noqa: E731

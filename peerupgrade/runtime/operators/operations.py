@@ -16,10 +16,10 @@ from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.threads import import_in_thread
 from peerupgrade.adapters.time_limits import listening_for
 from peerupgrade.api.node_output import NodeEvent, OutputLine
-from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.base.wording.secrecy import masked
+from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.data.before_hooks import missed_hooks, unrecorded_hooks
 from peerupgrade.core.data.migrations import missed_migrations, unrecorded_migrations
 from peerupgrade.core.data.rehearsal import Rehearsal

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Protocol
 
-from peerupgrade.api.node_view import ClusterReport
+from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.liveness.verdicts import Verdict
 from peerupgrade.core.messages.inputs import SetAway

@@ -12,10 +12,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
 
-from peerupgrade.api.assessing import assess_answers
-from peerupgrade.api.node_view import ClusterReport
-from peerupgrade.api.responses import member_list, upgrade_response, why_response
-from peerupgrade.core.assessment.assess import Assessment
+from peerupgrade.api.overview import findings_in
+from peerupgrade.api.responses import why_response
+from peerupgrade.core.assessment.assess import assess
+from peerupgrade.core.assessment.report import ClusterReport
+from peerupgrade.core.assessment.values import Assessment
 from peerupgrade.core.data.partition_requests import Question, execute_dialogue
 from peerupgrade.core.explain.node_status import for_visitor, local_blockers, node_status
 from peerupgrade.core.explain.why import explain, other_failures
@@ -126,12 +127,11 @@ class Operator:
 
     def assessment(self, report: ClusterReport) -> Assessment:
         """Return what every screen says in the state of a report."""
-        members = member_list(report, self.world.store.state.record, None)
-        return assess_answers(upgrade_response(report, None), members, why_response(report))
+        return assess(report, findings=findings_in(why_response(report)))
 
     def headline(self, report: ClusterReport) -> str:
         """Return the first line of `peerupgrade status`."""
-        return self.assessment(report).verdict.shown_text
+        return self.assessment(report).verdict.text
 
     def advice(self, report: ClusterReport) -> list[Advice]:
         """Return the errors of refused nodes, and then the blockers, the most urgent first."""

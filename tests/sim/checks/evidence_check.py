@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping
 
-from peerupgrade.core.assessment.assess import Assessment
+from peerupgrade.core.assessment.values import Assessment
 from peerupgrade.core.model.rollout import EndedRollout
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version

@@ -2,10 +2,10 @@
 
 import pytest
 
-from peerupgrade.api.assessing import assess_answers, seen_in
-from peerupgrade.api.structs.status import Blocker, Hold
+from peerupgrade.api.outcome import Goal, Outcome, outcome_of, outcome_of_migrations
+from peerupgrade.api.structs.status import Assessment, Blocker, Hold
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, RolloutMember, Upgrade
-from peerupgrade.core.assessment.outcome import Goal, Outcome, outcome_of_migrations
+from tests.support.assessment import WELL, assessed, standing
 from tests.support.values import replace
 
 NOW_MS = 1_000_000
@@ -28,8 +28,13 @@ def answer(*blockers, **more):
     return Upgrade(**{"blockers": blockers, "last_rollout": DONE, "now_ms": NOW_MS, **more})
 
 
-def outcome(told, goal=UPGRADE, members=None):
-    return assess_answers(told, members, None, goal).outcome
+def outcome(told, goal=UPGRADE, members=WELL):
+    assessment = Assessment.of(assessed(told.blockers, members=members))
+    found = outcome_of(goal, replace(told, assessment=assessment))
+    # A pipeline gets the same exit code from a node with 0.6.0, which makes no assessment.
+    older = outcome_of(goal, told)
+    assert (older and older.failure) == (found and found.failure)
+    return found
 
 
 def failure(told, goal=UPGRADE):
@@ -57,10 +62,6 @@ def test_the_rollout_must_end_as_the_command_has_asked(goal, ended, expected):
     assert failure(answer(last_rollout=ended), goal) == expected
 
 
-def test_without_a_goal_there_is_no_outcome():
-    assert outcome(answer(), None) is None
-
-
 LOST = "a has not come back from its restart"
 UNSWITCHED = "the nodes have the release, but have not all switched to it"
 UNHEALTHY = "the nodes have the release, but it is not healthy on a"
@@ -73,10 +74,8 @@ CASES = {
     "the store may have lost writes": (answer(verified=False), WAITS),
     "an outdated report shows a pause": (
         answer(live=False, rollout=replace(RUNS, pause=Hold())), WAITS),
-    "the blockers are not known": (answer(blockers=None), SUCCEEDS),
 
     "the rollout runs": (answer(rollout=RUNS), WAITS),
-    "it runs, and the blockers are not known": (answer(blockers=None, **BACK), WAITS),
     "the next rollout runs": (answer(rollout=replace(RUNS, id="5.1")), SUCCEEDS),
     "it is paused": (answer(rollout=replace(RUNS, pause=Hold())), "the rollout is paused"),
     "a node has been gone for ten minutes in its turn": (
@@ -96,7 +95,6 @@ CASES = {
     "a record is parked beside an upgrade": (answer(fault("parked"), rollout=RUNS), WAITS),
 
     "the nodes still switch": (answer(**SWITCHES), WAITS),
-    "they switch, and the blockers are not known": (answer(blockers=None, **SWITCHES), WAITS),
     "a callback keeps failing": (answer(fault("callback_failed"), **SWITCHES), UNSWITCHED),
     "it may recover": (answer(fault("callback_failed", 9999), **SWITCHES), WAITS),
     "the rollout may just have fixed it": (
@@ -150,5 +148,27 @@ def test_a_success_says_that_no_member_is_left():
 
 def test_migrations_are_judged_without_a_rollout_but_not_by_an_outdated_report():
     failing = answer(fault("parked"), last_rollout=None, **IN_DOUBT)
-    assert outcome_of_migrations(seen_in(failing)) == Outcome(UNMIGRATED)
-    assert outcome_of_migrations(seen_in(replace(failing, live=False))) is WAITS
+    assert outcome_of_migrations(failing) == Outcome(UNMIGRATED)
+    assert outcome_of_migrations(replace(failing, live=False)) is WAITS
+
+
+HOLD = Blocker(code="hold", evidence="ann holds the acting version: audit")
+
+
+def test_a_finished_upgrade_succeeds_without_reservation():
+    assert outcome(answer()) == Outcome()
+
+
+def test_a_success_names_the_hold_even_behind_another_blocker():
+    older = Blocker(code="older_version", subject="b", evidence="b has 1.0")
+    said = f"the cluster acts at 1.0 and is not done: b has 1.0; {HOLD.evidence}"
+    assert outcome(answer(older, HOLD, acting="1.0")) == Outcome(reservations=(said,))
+
+
+def test_a_success_names_a_member_that_is_down():
+    assert outcome(answer(), members=[standing("b", "away")]).reservations == ("b is away",)
+
+
+def test_a_success_gives_the_master_a_moment_but_does_not_wait_for_an_operator():
+    assert outcome(answer(Blocker(code="converting", in_progress=True))).may_clear
+    assert not outcome(answer(HOLD)).may_clear

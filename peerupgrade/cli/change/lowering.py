@@ -1,0 +1,72 @@
+"""Follows an order to lower the acting version, for `downgrade start` and `rollback`."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from typing import TYPE_CHECKING
+
+from peerupgrade.api.client import Client
+from peerupgrade.api.outcome import stuck_conversion
+from peerupgrade.cli.options.target import ChosenNode
+from peerupgrade.cli.terminal.values import plain
+from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.core.raising.acting import DecisionKind
+
+if TYPE_CHECKING:
+    from peerupgrade.runtime.node import Node
+
+_PROGRESS_S = 2.0
+
+
+def stand_in_master(chosen: ChosenNode) -> Node | None:
+    """Return a master to run in this command, if it asks the store and no node could decide."""
+    return chosen.visitor.temporary_master() if chosen.visitor is not None else None
+
+
+async def wait_for_lowering(
+    wait: NodeWait, version: str, *, until_it_serves: bool, master: Node | None
+) -> str:
+    """Wait for the master's decision; return why the order has failed, or "".
+
+    With `until_it_serves`, also wait until every member operates at `version`, and the records are
+    converted back. With a `master` from `stand_in_master`, the command stays until then in any
+    case, because that end needs a master, too.
+    """
+
+    async def decided(client: Client) -> str | None:
+        cluster = await client.cluster()
+        if cluster.live is False or cluster.downgrade is not None:
+            wait.report("waiting for the master's decision", every_s=_PROGRESS_S)
+            return None
+        return "" if cluster.acting == version else await _refusal(client)
+
+    async def may_serve(client: Client) -> str | None:
+        upgrade = await client.upgrade()
+        cluster = await client.cluster()  # last, because --json prints the latest response
+        if cluster.live is False or cluster.verified is False:
+            return None
+        if cluster.acting != version:
+            return (
+                f"the downgrade was aborted, and the cluster acts at {plain(cluster.acting)} again"
+            )
+        if not (cluster.converting_back_from or cluster.settled is False):
+            return ""
+        if stuck := stuck_conversion(upgrade):
+            return f"{plain(stuck.evidence)}. To do: {plain(stuck.remedy)}"
+        for blocker in upgrade.blockers[:1]:
+            wait.report(plain(blocker.evidence), every_s=_PROGRESS_S)
+        return None
+
+    async with master or nullcontext():
+        failure = await wait.asking(decided)
+        if failure or not (until_it_serves or master):
+            return failure
+        return await wait.asking(may_serve)
+
+
+async def _refusal(client: Client) -> str:
+    """Say why the master has refused a downgrade, as recorded in the cluster's history."""
+    received, entries = client.received, (await client.history()).entries
+    client.received = received  # --json prints it
+    refusals = (entry.inputs for entry in entries if entry.kind == DecisionKind.DOWNGRADE_REFUSED)
+    return f"the master refused the downgrade: {next(refusals, '') or 'see peerupgrade history'}"
