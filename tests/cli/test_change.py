@@ -8,7 +8,7 @@ import pytest
 from fake_node import HOUR_MS, MEMBERS, NOW_MS, RECORD, V2, FakeNode, serving
 
 from peerupgrade.api.discovery import publish
-from peerupgrade.cli.terminal import waiting
+from peerupgrade.cli import waiting
 from peerupgrade.core.messages.replies import Done, Resolved, View
 from peerupgrade.core.messages.requests import (
     ReleaseHold,

@@ -129,6 +129,6 @@ def test_old_data_does_not_end_a_wait(run, node, monkeypatch):
         return node.reply
 
     node.run_command = accepted
-    monkeypatch.setattr("peerupgrade.cli.terminal.waiting.next_poll", the_store_answers)
+    monkeypatch.setattr("peerupgrade.cli.waiting.next_poll", the_store_answers)
     code, _, err = run("downgrade", "start", "1.0", "--wait")
     assert (code, "all nodes operate at 1.0" in err) == (ExitCode.OK, True)

@@ -18,7 +18,7 @@ from peerupgrade.api.declare import Post
 from peerupgrade.api.structs.base import NoParameters
 from peerupgrade.api.structs.requests import SetHold
 from peerupgrade.api.structs.status import Event, Live
-from peerupgrade.cli.terminal import waiting
+from peerupgrade.cli import waiting
 from peerupgrade.core.data.rehearsal import Failure, Rehearsal
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.collections import CollectionView, Parked

@@ -9,8 +9,8 @@ import pytest
 from fake_node import MEMBERS, NOW_MS, RECORD, FakeNode, serving
 
 from peerupgrade.api.discovery import find, publish, withdraw
+from peerupgrade.cli import waiting
 from peerupgrade.cli.change import until_active
-from peerupgrade.cli.terminal import waiting
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rules import Rule

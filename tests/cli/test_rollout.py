@@ -9,7 +9,7 @@ from cyclopts import Token
 from peerupgrade.api.discovery import find
 from peerupgrade.api.outcome import Goal, outcome_of
 from peerupgrade.api.responses import upgrade_response
-from peerupgrade.cli.terminal import waiting
+from peerupgrade.cli import waiting
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.model.holds import Freeze, Hold
@@ -537,7 +537,7 @@ def test_old_data_does_not_end_a_wait(node, run, monkeypatch):
 
     knows(node, None, rollout_end=EndedRollout("4.11", V("1.0"), 1, 2))
     node.the_report = replace(node.the_report, live=False)
-    monkeypatch.setattr("peerupgrade.cli.terminal.waiting.next_poll", the_store_answers)
+    monkeypatch.setattr("peerupgrade.cli.waiting.next_poll", the_store_answers)
     assert run("upgrade", "status", "--wait")[0] == ExitCode.NOT_SETTLED
 
 

@@ -18,7 +18,7 @@ from peerupgrade.cli.options.target import DEFAULT, Target, choose_for_verdict, 
 from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.show import print_item, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.cli.waiting import NodeWait
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.errors import ExitCode
 

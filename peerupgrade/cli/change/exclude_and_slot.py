@@ -14,7 +14,7 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, author, flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, NodeNames, Target, connect
 from peerupgrade.cli.terminal.show import print_message
-from peerupgrade.cli.terminal.waiting import Wait
+from peerupgrade.cli.waiting import Wait
 from peerupgrade.errors import ConfigError, NotFoundError, RefusedError
 
 _TEMPORARY = ("budget_spent", "slot_taken", "slot_in_use", "unverified")

@@ -13,7 +13,7 @@ from peerupgrade.cli.terminal import rollout_progress
 from peerupgrade.cli.terminal.assessment import finding_lines, print_as_messages
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.cli.waiting import NodeWait
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
 
 _LAST_LOOKS = 5

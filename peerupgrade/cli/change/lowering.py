@@ -9,7 +9,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.outcome import stuck_conversion
 from peerupgrade.cli.options.target import ChosenNode
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.cli.waiting import NodeWait
 from peerupgrade.core.raising.acting import DecisionKind
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from peerupgrade.api.structs.upgrade import DowngradePlan, OpenJobs
 from peerupgrade.cli.options.versions import is_newer
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.cli.waiting import NodeWait
 from peerupgrade.errors import UnavailableError
 
 # A worker needs a moment to announce itself, and the last job may be just about to end.

@@ -19,7 +19,7 @@ from peerupgrade.cli.options.versions import is_newer, is_same_build
 from peerupgrade.cli.terminal import rollout_progress
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.cli.waiting import NodeWait
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome
 from peerupgrade.core.model.rules import Rule

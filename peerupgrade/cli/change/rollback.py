@@ -29,7 +29,7 @@ from peerupgrade.cli.terminal.assessment import (
 from peerupgrade.cli.terminal.descriptions import strategy_text
 from peerupgrade.cli.terminal.show import is_confirmed, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.cli.waiting import NodeWait
 from peerupgrade.errors import ConfigError, ExitCode
 
 

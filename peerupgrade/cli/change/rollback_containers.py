@@ -13,7 +13,7 @@ from peerupgrade.cli.options.target import ChosenNode
 from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.cli.waiting import NodeWait
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import ExitCode
 

@@ -18,7 +18,7 @@ from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.descriptions import progress_text, repartition_text
 from peerupgrade.cli.terminal.show import has_terminal, is_confirmed, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.cli.terminal.waiting import Wait
+from peerupgrade.cli.waiting import Wait
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import ExitCode, NotFoundError, RefusedError, UnavailableError

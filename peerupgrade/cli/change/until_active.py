@@ -16,7 +16,7 @@ from peerupgrade.cli.options.versions import is_at_least
 from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.cli.waiting import NodeWait
 from peerupgrade.errors import ConfigError, ExitCode
 
 

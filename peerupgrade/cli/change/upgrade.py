@@ -50,7 +50,7 @@ from peerupgrade.cli.terminal.show import (
     print_message,
 )
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.cli.terminal.waiting import NodeWait
+from peerupgrade.cli.waiting import NodeWait
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome, RolloutPhase
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import (

@@ -31,7 +31,7 @@ from peerupgrade.cli.fleet.clusters import (
 )
 from peerupgrade.cli.options.target import without_credentials
 from peerupgrade.cli.terminal.show import print_message
-from peerupgrade.cli.terminal.waiting import Wait
+from peerupgrade.cli.waiting import Wait
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import ConfigError, NotFoundError, RefusedError, UnavailableError
 
