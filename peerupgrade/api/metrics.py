@@ -1,8 +1,11 @@
 """Metrics of the cluster and of one node, in the text format of Prometheus.
 
-A scrape never reads the store. Every node exports its own state and the cluster record; only the
-master knows the members and counts them. Ages are exported in seconds, so an alert needs only one
-comparison, for example for a forgotten hold or a persistent blocker.
+Every node exports its own state, the cluster record, the blockers and the verdict; see
+`recent_report.py` for how often it reads the store for those. An exporter is no node, so it exports
+only what concerns the cluster. The members are counted only by it and by the master, so that a sum
+over all nodes counts each once.
+
+Ages are exported in seconds, so an alert needs only one comparison, as for a forgotten hold.
 """
 
 from __future__ import annotations
@@ -22,9 +25,12 @@ from prometheus_client.metrics_core import Metric
 
 from peerupgrade.adapters.ports import Traffic
 from peerupgrade.api.node_view import NodeView
+from peerupgrade.api.recent_report import AgedReport
 from peerupgrade.base.telemetry.measurements import Durations, Measurements
 from peerupgrade.base.wording.described import Described
+from peerupgrade.core.assessment.assess import assess
 from peerupgrade.core.assessment.report import ClusterReport
+from peerupgrade.core.assessment.values import State
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.messages.packets import Condition
@@ -33,9 +39,11 @@ from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.member import HealthState, JobState, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.reasons import node_reasons
 from peerupgrade.core.rollout.progress import rollout_states
 
 _Label = TypeVar("_Label", bound=str)
+_WITHOUT_MASTER = (node_reasons.no_master.code, node_reasons.store_refuses.code)
 
 
 class MetricName(Described):
@@ -60,7 +68,8 @@ class MetricName(Described):
     )
     JOB_WORKS = (
         "master_job_works",
-        "1 if a master job runs or has returned on this node; 0 if not, or if it keeps failing.",
+        "1 if a master job runs or has returned on this node, or for an exporter on any node; 0 if"
+        " not, or if it keeps failing.",
         "name",
     )
     JOB_AGE = (
@@ -69,7 +78,7 @@ class MetricName(Described):
         "name",
         "state",
     )
-    STORE_ANSWERS = "store_answers", "1 if the store answers this node."
+    STORE_ANSWERS = "store_answers", "1 if the store answers this node or exporter."
     STORE_REQUEST = (
         "store_request_seconds",
         "Duration of requests to the store, failed ones included.",
@@ -106,6 +115,21 @@ class MetricName(Described):
         "Received gossip packets that were refused, by reason.",
         "reason",
     )
+    EXPORTER_INFO = "exporter_info", "The cluster that an exporter reports on.", "cluster"
+    VERDICT = (
+        "verdict",
+        "1 for the state that `status` shows, and 0 for the others: well, in_progress, waiting,"
+        " stopped, degraded, action_needed or unknown.",
+        "state",
+    )
+    REPORT_AGE = (
+        "report_age_seconds",
+        "Seconds since the verdict and the blockers were read from the store.",
+    )
+    MASTER_PRESENT = (
+        "master_present",
+        "1 if the cluster has a master. Absent without the store, or if there are no members.",
+    )
     CLUSTER_INFO = "cluster_info", "Versions of the cluster.", "acting", "data"
     SETTLED = "settled", "1 if every member has confirmed the acting version."
     BLOCKER_AGE = (
@@ -119,28 +143,60 @@ class MetricName(Described):
         "what",
         "by",
     )
-    MEMBERS = "members", "Members by membership state. Only the master exports it.", "membership"
+    MEMBERS = (
+        "members",
+        "Members by membership state. Only from the master or an exporter.",
+        "membership",
+    )
     MEMBERS_INSTALLED = (
         "members_installed",
-        "Members by installed version. Only the master exports it.",
+        "Members by installed version. Only from the master or an exporter.",
         "installed",
     )
     ROLLOUT_MEMBERS = (
         "rollout_members",
-        "Members of the rollout by state. Only the master exports it.",
+        "Members of the rollout by state. Only from the master or an exporter.",
         "state",
     )
 
 
-def metrics_text(view: NodeView) -> str:
-    """Return a node's metrics for Prometheus. Only the master exports those that count members."""
-    status = view.status()
-    families = [
+def metrics_text(view: NodeView, recent: AgedReport | None = None) -> str:
+    """Return a node's metrics for Prometheus.
+
+    Without a `recent` report, a node other than the master knows only its own blockers.
+    """
+    status, own, gossip = view.status(), view.cached_report(), view.gossip()
+    return _text(
         *_node(status),
-        *_cluster(status, view.cached_report()),
+        *_jobs(status, own),
+        *_cluster(own, status.record),
+        *_assessed(recent or AgedReport(own, 0.0), gossip),
         *_measured(*view.measurements()),
-        *_gossip(view.gossip(), view.traffic()),
+        *_gossip(gossip, view.traffic()),
+    )
+
+
+def exporter_text(view: NodeView, recent: AgedReport | None) -> str:
+    """Return the metrics of a cluster that `view` looks at without being a member.
+
+    None of them describes the exporter as a node, which would count as one that does not operate.
+    """
+    aged = recent or AgedReport(view.cached_report(), 0.0)
+    report = aged.report
+    # A job that waits counts as not working, as on a node. The alert allows it some minutes.
+    works = [
+        ([job.name], float(isinstance(job.state, JobState) and not job.needs_operator))
+        for job in (report.jobs if report.live else ())
     ]
+    return _text(
+        _labelled(MetricName.EXPORTER_INFO, [([view.cluster], 1.0)]),
+        *_cluster(report, None, needs_master=bool(report.snapshot and report.snapshot.members)),
+        *_assessed(aged, None),
+        _labelled(MetricName.JOB_WORKS, works),
+    )
+
+
+def _text(*families: Metric) -> str:
     registry = CollectorRegistry()
     registry.register(_Collector(families))
     return generate_latest(registry).decode()
@@ -167,12 +223,22 @@ def _node(status: NodeStatus) -> Iterator[Metric]:
         yield _counter(MetricName.PROGRAM_RESTARTS, {"": status.health.restarts})
 
 
-def _cluster(status: NodeStatus, report: ClusterReport) -> Iterator[Metric]:
+def _assessed(aged: AgedReport, gossip: GossipView | None) -> Iterator[Metric]:
+    state = assess(aged.report, gossip).verdict.state
+    yield _labelled(MetricName.VERDICT, [([one], float(one is state)) for one in State])
+    yield _blocker_ages(aged.report)
+    yield _gauge(MetricName.REPORT_AGE, aged.age_s)
+
+
+def _cluster(
+    report: ClusterReport, own_record: ClusterRecord | None, *, needs_master: bool = True
+) -> Iterator[Metric]:
     yield _gauge(MetricName.STORE_ANSWERS, float(report.live))
-    yield _blocker_ages(report)
-    yield from _jobs(status, report)
+    if report.live and needs_master:
+        is_missing = any(blocker.code in _WITHOUT_MASTER for blocker in report.blockers)
+        yield _gauge(MetricName.MASTER_PRESENT, float(not is_missing))
     snapshot = report.snapshot
-    record = snapshot.record if snapshot is not None else status.record
+    record = snapshot.record if snapshot is not None else own_record
     if record is not None:
         yield from _record(record, report.now_ms)
     if snapshot is not None:

@@ -31,6 +31,7 @@ from peerupgrade.api.handling import (
 from peerupgrade.api.node_output import NodeEvent
 from peerupgrade.api.node_view import NodeView
 from peerupgrade.api.plain_page import plain_page
+from peerupgrade.api.recent_report import RecentReport
 from peerupgrade.api.screen_words import release_text
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
@@ -106,6 +107,7 @@ class Handlers:
     def __init__(self, view: NodeView) -> None:
         self._view = view
         self._boards = Boards(view)
+        self._recent = RecentReport(view)
         self._going_back = GoingBackOrders(view)
 
     # --- health and state -------------------------------------------------------------------------
@@ -158,7 +160,7 @@ class Handlers:
         await import_in_thread("peerupgrade.api.metrics")
         from peerupgrade.api.metrics import metrics_text
 
-        return metrics_text(self._view)
+        return metrics_text(self._view, await self._recent.get())
 
     @_answers(Contract.openapi)
     async def _openapi(self, _: NoParameters) -> dict[str, Any]:

@@ -10,7 +10,7 @@ import asyncio
 import secrets
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import Any
+from typing import Any, NoReturn
 
 from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS
 from peerupgrade.adapters.redis.keys import Keys
@@ -37,8 +37,9 @@ _SEARCH_S = 1.0  # the server may hold millions of other keys
 class Visitor(Node):
     """A temporary node through which a command looks at a cluster, without joining it.
 
-    Start it with `start_in_thread`. `access` has further settings of the store, such as
-    `lock_servers`. If `needs_cluster` is off, it also starts on a store without that cluster.
+    Start it with `start_in_thread`, or with `start` to leave its API off. `access` has further
+    settings of the store, such as `lock_servers`. If `needs_cluster` is off, it also starts on a
+    store without that cluster.
     """
 
     def __init__(
@@ -90,6 +91,12 @@ class Visitor(Node):
         if not await finishes_within(heard(), _HEARTBEAT_S):
             # A master sends its next heartbeat within a third of what is left of its lock.
             await finishes_within(heard(), min(await self._lock_left_s() / 2, _HEARTBEAT_MAX_S))
+
+    async def wait_failed(self) -> NoReturn:
+        """Wait for as long as this node follows the cluster, then raise the error that ended it."""
+        driver = self._internals.connected.driver
+        await driver.stopped.wait()
+        raise driver.failure or UnavailableError("the connection to the cluster has ended")
 
     async def _lock_left_s(self) -> float:
         """Return for how long the master's lock still lasts; 0 if there is none, or no answer."""

@@ -12,7 +12,7 @@ from peerupgrade.cli.declare import DECLARED, Declared
 
 # The packages with commands. The most used modules come first, and the others by name.
 _GROUPS: Mapping[str, tuple[str, ...]] = {
-    "run": ("node", "init", "demo"),
+    "run": ("node", "exporter", "init", "demo"),
     "inspect": ("status", "history", "live", "members"),
     "change": (
         *("upgrade_plan", "upgrade", "upgrade_timeline", "upgrade_logs", "rollback", "fleet"),

@@ -9,6 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from peerupgrade.api.metrics import metrics_text
 from peerupgrade.core.assessment.report import ClusterReport
+from peerupgrade.core.assessment.values import State
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.rollout import Rollout
@@ -130,7 +131,14 @@ def test_metrics_include_health_and_restarts():
     assert scraped(health=Health(HealthState.HEALTHY))["program_healthy",] == 1
 
 
-def test_a_scrape_does_not_ask_the_store():
+def test_exactly_one_state_is_the_verdict():
+    for blockers, expected in (((OLDER,), "waiting"), ((), "well")):
+        found = scraped(blockers=blockers)
+        states = {key[1][1]: value for key, value in found.items() if key[0] == "verdict"}
+        assert states == {state: state == expected for state in State}
+
+
+def test_a_scrape_of_the_master_does_not_ask_the_store():
     node = FakeNode()
     node.error = UnavailableError("the store was asked")
     with serving(node, token="") as (url, _), urllib.request.urlopen(f"{url}/metrics") as answer:

@@ -70,6 +70,10 @@ TESTS = {
     "`read` allows": (_SCOPES, _NEEDS),
     "`operate` also allows": (_SCOPES, _NEEDS),
     "`admin` also allows": (_SCOPES, _NEEDS),
+    "[The exporter]": (
+        "acceptance/test_exporter.py::test_it_offers_only_metrics_and_writes_nothing",
+        "acceptance/test_exporter.py::test_public_metrics_are_served_under_any_host_name",
+    ),
     "The key encrypts gossip": (
         _KEYRING,
         "adapters/wire/test_frames.py::test_a_sealed_packet_is_unreadable",

@@ -1,14 +1,35 @@
-# Alerts for Prometheus: add this file to `rule_files`. They expect one job for each cluster.
+# Alerts for Prometheus: add this file to `rule_files`. They expect one job for each cluster, which
+# scrapes its nodes, or `peerupgrade exporter`, or both.
 groups:
   - name: peerupgrade
     rules:
+      # In a cluster of hundreds, nodes take turns to read the store, so only recent verdicts count.
+      # A hold is a decision to wait. It has its own alert, and so has a cluster that does not exist.
       - alert: UpgradeWaits
-        expr: max by (job, code) (peerupgrade_blocker_age_seconds{code!~"rollout|soaking|baking|converting|hold"}) > 3600
-        for: 5m
+        expr: >-
+          max by (job) (
+            peerupgrade_verdict{state=~"waiting|stopped"} == 1
+            and on (job, instance) peerupgrade_report_age_seconds < 120
+            and on (job, instance) peerupgrade_cluster_info
+          ) unless on (job) peerupgrade_age_seconds{what="hold"}
+        for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: the upgrade waits ({{ $labels.code }})"
-          description: "For {{ $value | humanizeDuration }}. To see why, and what to do: peerupgrade why"
+          summary: "{{ $labels.job }}: the upgrade waits for an operator"
+          description: "To see why, and what to do: peerupgrade why"
+
+      - alert: ActionNeeded
+        expr: >-
+          max by (job) (
+            peerupgrade_verdict{state=~"degraded|action_needed"} == 1
+            and on (job, instance) peerupgrade_report_age_seconds < 120
+            and on (job, instance) peerupgrade_store_answers == 1
+          )
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: something is broken, and does not recover by itself"
+          description: "To see what, and what to do: peerupgrade status; peerupgrade why"
 
       - alert: HoldForgotten
         expr: max by (job, by) (peerupgrade_age_seconds{what="hold"}) > 86400
@@ -33,8 +54,12 @@ groups:
           summary: "the program on {{ $labels.instance }} is not healthy"
           description: "peerupgrade members shows its last output"
 
+      # The master need not be among the nodes that are scraped.
       - alert: NoSingleMaster
-        expr: sum by (job) (peerupgrade_node_master) != 1
+        expr: >-
+          sum by (job) (peerupgrade_node_master) > 1
+          or (sum by (job) (peerupgrade_node_master) == 0 unless on (job) peerupgrade_master_present == 1)
+          or max by (job) (peerupgrade_master_present) == 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -62,12 +87,32 @@ groups:
       - alert: AllAgentsDown
         expr: >-
           (group by (job) (last_over_time(peerupgrade_node_ready[1d])) unless on (job) peerupgrade_node_ready)
-          or on () absent(peerupgrade_node_ready)
+          or on () (absent(peerupgrade_node_ready) unless on () last_over_time(peerupgrade_exporter_info[1d]))
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "no agent of {{ or $labels.job `any cluster` }} answers"
           description: "Start the agents, or check that Prometheus reaches their /metrics"
+
+      - alert: ExporterDown
+        expr: group by (job) (last_over_time(peerupgrade_exporter_info[1d])) unless on (job) peerupgrade_exporter_info
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "the exporter of {{ $labels.job }} does not answer"
+          description: "Start `peerupgrade exporter`, or check that Prometheus reaches its /metrics"
+
+      # An exporter with a wrong name for its cluster would otherwise be silent for ever.
+      - alert: ClusterNotFound
+        expr: >-
+          peerupgrade_exporter_info
+          and on (job, instance) peerupgrade_store_answers == 1
+          unless on (job, instance) peerupgrade_cluster_info
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "the store of {{ $labels.instance }} has no cluster {{ $labels.cluster }}"
+          description: "Start its nodes, or correct the exporter's --cluster and --store"
 
       - alert: StoreDoesNotAnswer
         expr: peerupgrade_store_answers == 0

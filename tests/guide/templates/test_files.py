@@ -155,7 +155,7 @@ def test_the_packed_chart_is_the_chart(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "name", ["Dockerfile", "compose.yaml", "deployment.yaml", "kubernetes.yaml"]
+    "name", ["Dockerfile", "compose.yaml", "deployment.yaml", "exporter.yaml", "kubernetes.yaml"]
 )
 def test_every_variable_is_a_setting(name):
     used = set(re.findall(r"\bPEERUPGRADE_([A-Z_]+)\b", (DEPLOY / name).read_text()))
