@@ -27,7 +27,6 @@ from peerupgrade.adapters.memory_store.state import StoreState
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.reasons import cluster_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.runtime.life import conditions
 from peerupgrade.runtime.node import Node
@@ -36,14 +35,6 @@ from peerupgrade.testing.virtual_time import VirtualTimeLoop
 PATIENCE_S = 10.0
 _VIRTUAL_S = 6 * 3600.0
 _LOOK_S = 600.0  # virtual time between two looks at the store
-_END_BY_TIME = (
-    cluster_reasons.frozen.code,
-    rollout_reasons.baking.code,
-    rollout_reasons.in_stage.code,
-    rollout_reasons.on_probation.code,
-    rollout_reasons.soaking.code,
-    rollout_reasons.window_closed.code,
-)
 
 
 class StandstillError(AssertionError):
@@ -130,7 +121,8 @@ def _waits_for_time(state: Snapshot, blockers: list[Blocker]) -> bool:
     ends_ms = [state.quarantine_ends_ms]
     ends_ms += [record.bake.ends_at_ms] if record.bake is not None else []
     ends_ms += [hold.until_ms for hold in holds_of(record)]
-    return max(ends_ms) > state.now_ms or any(blocker.code in _END_BY_TIME for blocker in blockers)
+    ends_ms += [blocker.until_ms for blocker in blockers]
+    return max(ends_ms) > state.now_ms
 
 
 def _awaiting(task: asyncio.Task[Any]) -> Iterator[FrameType]:

@@ -19,9 +19,9 @@ from peerupgrade.core.model.member import (
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.ways import Act, If, run
 from peerupgrade.core.planning.downgrade_plan import plan_downgrade
-from peerupgrade.core.planning.forecast import forecast_rollout
 from peerupgrade.core.reasons.node_reasons import no_quorum, store_unreachable
 from peerupgrade.core.rollout.commands import StartRollout
+from peerupgrade.core.rollout.forecast import forecast_rollout
 from peerupgrade.core.rollout.offers import Offers, carry_out
 from peerupgrade.core.rollout.order import next_members
 from peerupgrade.core.rollout.rollback_command import StartDowngrade

@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 from peerupgrade.adapters.memory_store.slots import return_slot, take_slot
 from peerupgrade.adapters.memory_store.state import StoreState, Transaction
 from peerupgrade.adapters.memory_store.state import snapshot as snapshot_of
+from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import TakeSlot
 from peerupgrade.core.model.member import MembershipState, Slot
 from peerupgrade.core.model.rollout import TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.service import is_unconfirmed
-from peerupgrade.core.planning.forecast import After, forecast_rollout
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.rollout.commands import (
     ResumeRollout,
@@ -24,11 +24,11 @@ from peerupgrade.core.rollout.commands import (
     apply_command,
     new_rollout,
 )
+from peerupgrade.core.rollout.forecast import After, forecast_rollout
 from peerupgrade.core.rollout.order import should_hand_over
+from peerupgrade.core.rollout.progress import rollout_view
 from peerupgrade.core.rollout.rollback_command import StartDowngrade, new_downgrade
 from peerupgrade.core.rollout.slots import slot_request
-from peerupgrade.core.rollout.stages import stage_ends_at_ms
-from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms, soaks_until_ms
 from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
@@ -54,6 +54,7 @@ class World:
     resumed: list = field(default_factory=list)  # how many had been taken down by then
     ends_ms: dict = field(default_factory=dict)  # of the turns under way
     over_ms: int = 0
+    estimates_ms: set = field(default_factory=set)  # of the end, whenever the master has waited
 
     def __post_init__(self):
         self.state = StoreState(
@@ -117,13 +118,9 @@ class World:
 
     def _wait(self, view):
         """Until a turn ends, or time alone brings something."""
-        moments = [
-            *self.ends_ms.values(),
-            soaks_until_ms(view),
-            may_begin_at_ms(view.record, view.record.rollout, self.now_ms),
-            bakes_until_ms(view),
-            stage_ends_at_ms(view),
-        ]
+        if left_s := rollout_view(view).remaining_s:
+            self.estimates_ms.add(self.now_ms + round(1000 * left_s) if left_s > 1 else 0)
+        moments = [*self.ends_ms.values(), next_deadline_ms(view, self.now_ms, 0) or 0]
         self.now_ms = min(moment for moment in moments if moment > self.now_ms)
         for name in [name for name, end_ms in self.ends_ms.items() if end_ms <= self.now_ms]:
             del self.ends_ms[name]
@@ -239,6 +236,7 @@ def assert_exact(view, rollout, rng):
         batches.setdefault(at_ms, []).append(name)
     assert [(one.begins_at_ms, [*one.members]) for one in seen.batches] == [*batches.items()]
     assert seen.ends_at_ms == world.over_ms
+    assert world.estimates_ms <= {world.over_ms, 0}  # less than a second is shown as one
 
 
 def batches(*members, master="", **strategy):

@@ -24,7 +24,6 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.planning.capacity import Zone
 from peerupgrade.core.planning.deployment import can_deploy
 from peerupgrade.core.planning.expected_blockers import IntermediateVersion
-from peerupgrade.core.planning.forecast import After
 from peerupgrade.core.planning.migrations import PlannedHooks
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
@@ -32,6 +31,7 @@ from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons import node_reasons
 from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.rollout.forecast import After
 from peerupgrade.errors import UnknownMemberError
 from tests.core.builders import V, are_down, member, record, snapshot
 from tests.support.values import replace

@@ -10,9 +10,9 @@ from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import Probation, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.planning.forecast import forecast_rollout
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import raise_blockers
+from peerupgrade.core.rollout.forecast import forecast_rollout
 from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace

@@ -8,25 +8,27 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import ProcessReport
 from peerupgrade.core.model.record import Bake, UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import (
     OUTAGE_MS,
     bakes_until_ms,
     is_baking,
     judged_at_ms,
-    may_begin_at_ms,
     rollout_bake,
     running_bake,
     settles_at_ms,
-    soaks_until_ms,
 )
 from peerupgrade.core.rollout.transitions import rollout_decision
+from peerupgrade.core.rollout.waits import may_begin_at_ms, present_gap, timed_waits
 from tests.core.builders import V, are_down, member, record, snapshot
 from tests.core.rollouts import NOW_MS, brought, health, rollout, turn, view
 
 MINUTE_MS = 60_000
 PAUSE = Hold("ann", "lunch", 7000)
 B_IN_TURN = turn("b", id="3.11")
+
+
+def timed_until_ms(shown):
+    return max((wait.until_ms for wait in timed_waits(present_gap(shown, NOW_MS))), default=0)
 
 
 def decide(*members, how):
@@ -61,7 +63,8 @@ def test_there_is_no_review_if_no_member_was_upgraded():
     ],
 )
 def test_the_wait_after_a_stage_begins_once_its_turns_have_ended(how, ends_at_ms):
-    assert stage_ends_at_ms(view(brought("a"), member("b"), member("c"), rollout=how)) == ends_at_ms
+    shown = view(brought("a"), member("b"), member("c"), rollout=how)
+    assert present_gap(shown, NOW_MS).stage_ends_at_ms == ends_at_ms
 
 
 @pytest.mark.parametrize("stages", ["1", "1:1m"])
@@ -88,7 +91,7 @@ def test_a_rollback_does_not_wait_for_the_start_time(rollback):
 )
 def test_a_soak_time_follows_a_turn_if_it_was_asked_for_and_is_no_rollback(how, until_ms):
     shown = view(brought("a"), rollout=rollout(turn_ended_at_ms=5000, **how))
-    assert soaks_until_ms(shown) == until_ms
+    assert timed_until_ms(shown) == until_ms
 
 
 @pytest.mark.parametrize(("downgrade", "at_ms"), [(False, 12_000), (True, 15_000)])
@@ -147,7 +150,7 @@ def test_a_restart_does_not_wait_for_the_bake_time_that_members_ask_for(task, wa
 
 
 def test_there_is_no_soak_time_before_the_first_turn():
-    assert soaks_until_ms(view(member("a"), rollout=rollout(soak_ms=MINUTE_MS))) == 0
+    assert timed_until_ms(view(member("a"), rollout=rollout(soak_ms=MINUTE_MS))) == 0
 
 
 def test_the_bake_time_of_a_rollout_is_over_once_it_has_passed():
@@ -164,5 +167,5 @@ def test_a_running_bake_time_counts_before_a_longer_one_that_was_ended():
 @pytest.mark.parametrize("known", [None, record()], ids=["no record", "no rollout"])
 def test_nothing_is_waited_for_without_a_rollout(known):
     shown = snapshot(known, member("a"))
-    assert (stage_ends_at_ms(shown), bakes_until_ms(shown), running_bake(shown)) == (0, 0, None)
+    assert (bakes_until_ms(shown), running_bake(shown)) == (0, None)
     assert not is_baking(shown, NOW_MS)

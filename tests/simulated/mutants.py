@@ -421,7 +421,7 @@ MUTANTS = [
     Mutant(
         "S25",
         "members are taken down although others have not prepared",
-        "_may_upgrade_now(snapshot, now_ms)",
+        "False",
     ),
     Mutant(
         "S25f",
@@ -539,11 +539,11 @@ MUTANTS = [
         "member.turn_progress.state is TurnState.DRAINED",
         part="TurnState",
     ),
-    Mutant("turn soak", "the soak time is ignored", part="soaks_until_ms"),
+    Mutant("turn soak", "the soak time is ignored", "False"),
     Mutant(
         "turn unhealthy",
         "a node is taken down while an upgraded one is unhealthy for a moment",
-        part="bool",
+        "False",
     ),
     Mutant(
         "turn moment",

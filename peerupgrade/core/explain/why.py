@@ -167,10 +167,10 @@ def _reasons(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[Blocke
 def _of_upgrade_and_rollout(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[Blocker]:
     if not has_rollout(snapshot) or not snapshot.verified:
         return _with_standing_blockers(snapshot, all_blockers(snapshot, now_ms))
-    record, rollout = snapshot.record, snapshot.record.rollout
+    rollout = snapshot.record.rollout
     handled = unfinished_names(snapshot)
     expected = _expected_older(snapshot, rollout)
-    shown = list(rollout_blockers(snapshot, record, rollout, now_ms, liveness))
+    shown = list(rollout_blockers(snapshot, now_ms, liveness))
     general = _with_standing_blockers(snapshot, all_blockers(snapshot, now_ms, expected, handled))
     if not general:
         return shown

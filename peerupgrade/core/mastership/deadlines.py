@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms
 from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout, is_formed
@@ -14,28 +15,27 @@ from peerupgrade.core.rollout.bystanders import failed_bystanders, failing_start
 from peerupgrade.core.rollout.ending import nodes_to_return
 from peerupgrade.core.rollout.gathering import gathers_until_ms
 from peerupgrade.core.rollout.members import failed_after_upgrade
-from peerupgrade.core.rollout.stages import stage_ends_at_ms
+from peerupgrade.core.rollout.order import turn_waits
 from peerupgrade.core.rollout.timing import (
     bakes_until_ms,
     judged_at_ms,
-    may_begin_at_ms,
     recovers_until_ms,
     returns_until_ms,
     settles_at_ms,
-    soaks_until_ms,
     start_fails_at_ms,
 )
 
 
-def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | None:
+def next_deadline_ms(
+    snapshot: Snapshot, now_ms: int, since_ms: int, liveness: Liveness = ALL_ALIVE
+) -> int | None:
     """Return when the master must next make a decision even if nothing changes until then.
 
     The result is None if no timed wait is running. All times are on the store's clock. `since_ms`
     is when this master first read the store, or noticed a jump of that clock.
     """
     record = snapshot.record
-    moments = [snapshot.quarantine_ends_ms, soaks_until_ms(snapshot)]
-    moments.append(witnesses_heard_at_ms(snapshot))
+    moments = [snapshot.quarantine_ends_ms, witnesses_heard_at_ms(snapshot)]
     moments += [node.expected_until_ms for node in awaited_nodes(snapshot, now_ms)]
     moments += exclusion_times_ms(snapshot, since_ms)
     if record is not None:
@@ -48,9 +48,9 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
         moments += schema_deadlines_ms(snapshot)
     if has_rollout(snapshot):
         record = snapshot.record
-        moments += [may_begin_at_ms(record, record.rollout, now_ms), bakes_until_ms(snapshot)]
+        moments += [wait.until_ms for wait in turn_waits(snapshot, now_ms, liveness)]
         moments += [node.expected_until_ms for node in nodes_to_return(snapshot, now_ms)]
-        moments += [stage_ends_at_ms(snapshot), probation_ends_at_ms(record)]
+        moments += [bakes_until_ms(snapshot), probation_ends_at_ms(record)]
         moments.append(gathers_until_ms(snapshot))
         if record.rollout.takes_all_back or record.rollout.rolling_back:
             moments.append(settles_at_ms(record.rollout))

@@ -1,1 +1,1 @@
-"""Plans and forecasts of upgrades."""
+"""Plans of upgrades and downgrades."""

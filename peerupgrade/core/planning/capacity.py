@@ -11,8 +11,8 @@ from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import names_in_prose, sort_naturally
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.planning.forecast import After, Batch
 from peerupgrade.core.planning.request import PlanRequest
+from peerupgrade.core.rollout.forecast import After, Batch
 from peerupgrade.core.rollout.members import takes_part, turn_order
 
 

@@ -25,11 +25,11 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import ASK_WHY, exclude, in_words, start
-from peerupgrade.core.planning.forecast import forecast_rollout
 from peerupgrade.core.planning.risks import monitoring_warnings, platform_warnings
 from peerupgrade.core.raising.downgrade import obstacles
 from peerupgrade.core.raising.obstacles import Obstacle
 from peerupgrade.core.rollout.commands import IN_ROLLBACK
+from peerupgrade.core.rollout.forecast import forecast_rollout
 from peerupgrade.core.rollout.members import takes_part
 from peerupgrade.core.rollout.offers import Offers
 from peerupgrade.core.rollout.rollback import failing_with_older

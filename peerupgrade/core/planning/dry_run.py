@@ -21,7 +21,7 @@ from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.members import target_version
 from peerupgrade.core.rollout.order import interchangeable_members
-from peerupgrade.core.rollout.timing import may_begin_at_ms
+from peerupgrade.core.rollout.waits import may_begin_at_ms
 
 _PATIENCE_MS = 86_400_000  # longer than a rollout waits for a program to recover
 

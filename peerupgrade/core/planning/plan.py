@@ -29,7 +29,6 @@ from peerupgrade.core.planning import capacity, migrations
 from peerupgrade.core.planning import expected_blockers as blockers
 from peerupgrade.core.planning.capacity import PlannedNode, Zone
 from peerupgrade.core.planning.expected_blockers import IntermediateVersion
-from peerupgrade.core.planning.forecast import Batch, forecast_rollout
 from peerupgrade.core.planning.migrations import PlannedConversion, PlannedHooks
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.planning.risks import (
@@ -45,6 +44,7 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.data_reasons import format_missing
 from peerupgrade.core.reasons.rollout_reasons import nothing_to_do
 from peerupgrade.core.rollout.commands import StartRollout, apply_command, new_rollout
+from peerupgrade.core.rollout.forecast import Batch, forecast_rollout
 from peerupgrade.core.rollout.members import lacks_release, takes_part
 from peerupgrade.errors import RefusedError
 

@@ -63,7 +63,7 @@ def frozen(freeze: Freeze) -> Blocker:
     """Upgrades are frozen."""
     evidence = f"{freeze.by} has frozen all upgrades in {freeze.period}: {freeze.reason}"
     ways = (wait("wait until it ends"), run(advised.Unfreeze(freeze.period)))
-    return Blocker(frozen.code, "", freeze.begins_at_ms, evidence, ways)
+    return Blocker(frozen.code, "", freeze.begins_at_ms, evidence, ways, until_ms=freeze.ends_at_ms)
 
 
 @reason("Wait, or `peerupgrade bake end`.", Trait.IN_PROGRESS)

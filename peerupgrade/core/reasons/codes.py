@@ -31,6 +31,7 @@ class Trait(Flag):
     IN_ROLLOUT = auto()  # replaced by a reason of the rollout for members that it handles
     OF_ROLLOUT = auto()  # replaced by a reason of the rollout with the remaining time
     UNHEALTHY = auto()  # a program, during a rollout
+    FAILURE = auto()  # a step or the program of a node has failed
     IN_PROGRESS = auto()  # the cluster works on it, and needs no operator
     PASSING = auto()  # also part of every restart and raise, so it often ends within seconds
     EXPECTED = auto()  # part of what operators have asked for; no fault unless it is overdue
@@ -95,6 +96,7 @@ class Blocker(Struct, frozen=True, gc=False):
         awaits_rollout: Whether the rollout will remove the fault. Then its age says nothing against
             waiting, because whatever stops the rollout has a blocker of its own.
         plural: The evidence as it reads for several nodes, for which `{nodes}` stands; or "".
+        until_ms: When it ends, if it is a wait that an operator has planned; otherwise 0.
     """
 
     code: Code
@@ -107,6 +109,7 @@ class Blocker(Struct, frozen=True, gc=False):
     is_outage: bool = False
     plural: str = ""
     awaits_rollout: bool = False
+    until_ms: int = 0
 
     def noting(self, clause: str, plural: str = "") -> Blocker:
         """Return this blocker with further evidence, which reads `plural` for several nodes."""

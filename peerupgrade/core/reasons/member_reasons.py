@@ -318,7 +318,7 @@ def not_attached(member: Member, since_ms: int, waiting: Sequence[str] = ()) -> 
 
 @reason(
     "Read the output that is shown; install a working release.",
-    Trait.MEMBER | Trait.PASSING,
+    Trait.MEMBER | Trait.PASSING | Trait.FAILURE,
 )
 def program_unhealthy(member: Member) -> Blocker:
     """The program of a member does not run, or is not healthy (R33)."""

@@ -424,7 +424,7 @@ def step_manual(member: Member, progress: TurnProgress) -> Blocker:
     return Blocker(step_manual.code, name, member.changed_at_ms, evidence, ways)
 
 
-@reason("Fix the cause, then `peerupgrade upgrade retry NODE`.", Trait.STOPPED_STEP)
+@reason("Fix the cause, then `peerupgrade upgrade retry NODE`.", Trait.STOPPED_STEP | Trait.FAILURE)
 def step_failed(member: Member, progress: TurnProgress) -> Blocker:
     """A step of a node's upgrade, such as install, has failed."""
     name = member.id
@@ -446,7 +446,7 @@ def _failed_preparation(member: Member, progress: TurnProgress) -> str:
     )
 
 
-@reason("Check, then `retry` or `skip`.", Trait.STOPPED_STEP)
+@reason("Check, then `retry` or `skip`.", Trait.STOPPED_STEP | Trait.FAILURE)
 def step_unknown(member: Member, progress: TurnProgress) -> Blocker:
     """A step of a node's upgrade was interrupted, and its result is unknown."""
     name, note = member.id, _note(progress)
@@ -457,7 +457,7 @@ def step_unknown(member: Member, progress: TurnProgress) -> Blocker:
     return Blocker(step_unknown.code, name, member.changed_at_ms, evidence, ways)
 
 
-@reason("Make its program healthy.", Trait.MEMBER)
+@reason("Make its program healthy.", Trait.MEMBER | Trait.FAILURE)
 def drained(member: Member, *, in_rollback: bool) -> Blocker:
     """A node is still drained after its upgrade.
 
@@ -477,7 +477,7 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
     return Blocker(drained.code, name, member.changed_at_ms, evidence, ways)
 
 
-@reason("Roll back, or fix the cause and `peerupgrade restart`.", Trait.MEMBER)
+@reason("Roll back, or fix the cause and `peerupgrade restart`.", Trait.MEMBER | Trait.FAILURE)
 def verify_failed(member: Member, *, in_rollout: bool) -> Blocker:
     """A node has returned to service although its verify step has failed."""
     progress, name = member.turn_progress, member.id
@@ -579,7 +579,7 @@ def unhealthy_before(
 
 @reason(
     "Roll back, or fix it and resume.",
-    Trait.MEMBER | Trait.UNRESPONSIVE | Trait.UNHEALTHY | Trait.PASSING,
+    Trait.MEMBER | Trait.UNRESPONSIVE | Trait.UNHEALTHY | Trait.PASSING | Trait.FAILURE,
 )
 def unhealthy_after(member: Member, health: Health, rollout: Rollout) -> Blocker:
     """A program became unhealthy after its upgrade."""
@@ -607,7 +607,7 @@ def bystander_text(member: Member, rollout: Rollout, disturbed: Mapping[str, str
 
 @reason(
     "Roll back, and look for a forgotten gate. Or resume, to upgrade the node next.",
-    Trait.MEMBER | Trait.UNHEALTHY | Trait.PASSING,
+    Trait.MEMBER | Trait.UNHEALTHY | Trait.PASSING | Trait.FAILURE,
 )
 def unhealthy_beside(member: Member, rollout: Rollout, disturbed: Mapping[str, str]) -> Blocker:
     """A program with the old release became unhealthy beside the new one."""
@@ -662,42 +662,39 @@ def _choices(repair: Way, rollout: Rollout) -> Ways:
     return first, _skip(repair.nodes[0]), abort_or_roll_back(rollout)
 
 
-def _wait_until(until_ms: int, now_ms: int) -> Way:
-    return wait(f"wait {max(0, until_ms - now_ms) / 1000:.0f} s")
+def _timed(
+    code: Code, evidence: str, shortcut: Way, since_ms: int, until_ms: int, now_ms: int
+) -> Blocker:
+    """Return the blocker of a planned wait, which an operator can end early with `shortcut`."""
+    ways = (wait(f"wait {max(0, until_ms - now_ms) / 1000:.0f} s"), shortcut)
+    return Blocker(code, "", since_ms, evidence, ways, until_ms=until_ms)
 
 
 @reason("Wait.", Trait.IN_PROGRESS)
 def soaking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
     """An upgraded node must run for a while before the next node is taken down."""
     soak_ms = rollout.strategy.soak_ms
-    return Blocker(
-        soaking.code,
-        "",
-        until_ms - soak_ms,
+    evidence = (
         f"nodes that {rollout.mark} must run for {soak_ms / 1000:g} s before the next one is"
-        " drained",
-        (_wait_until(until_ms, now_ms), change(soak_ms=0)),
+        " drained"
     )
+    return _timed(soaking.code, evidence, change(soak_ms=0), until_ms - soak_ms, until_ms, now_ms)
 
 
 @reason("Wait.", Trait.EXPECTED, code="stage")
 def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blocker:
     """Upgraded nodes must run for a while before the next stage."""
-    return Blocker(
-        in_stage.code,
-        "",
-        rollout.turn_ended_at_ms,
-        f"{rollout.count_text(upgraded, 'node')}, and must run for a while before others get it",
-        (_wait_until(until_ms, now_ms), _RESUME.to("go on now")),
-    )
+    done, go_on = rollout.count_text(upgraded, "node"), _RESUME.to("go on now")
+    evidence = f"{done}, and must run for a while before others get it"
+    return _timed(in_stage.code, evidence, go_on, rollout.turn_ended_at_ms, until_ms, now_ms)
 
 
 @reason("Wait, or `peerupgrade bake end`.", Trait.OF_ROLLOUT | Trait.IN_PROGRESS)
 def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
     """All nodes must run the new release for a while before the acting version rises."""
     evidence = f"{_bake_text(rollout)}; until then they can be rolled back"
-    ways = (_wait_until(until_ms, now_ms), run(advised.EndBake()))
-    return Blocker(baking.code, "", until_ms - rollout.strategy.bake_ms, evidence, ways)
+    since_ms = until_ms - rollout.strategy.bake_ms
+    return _timed(baking.code, evidence, run(advised.EndBake()), since_ms, until_ms, now_ms)
 
 
 @reason(
@@ -707,14 +704,12 @@ def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
 )
 def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
     """The new version behaves provisionally before the acting version rises."""
-    return Blocker(
-        on_probation.code,
-        "",
-        probation.began_at_ms,
+    evidence = (
         f"the provisional behaviour of {probation.version} is on; until the acting version rises,"
-        " it can be taken back",
-        (_wait_until(until_ms, now_ms), run(advised.Pause("errors")).to("take it back")),
+        " it can be taken back"
     )
+    back = run(advised.Pause("errors")).to("take it back")
+    return _timed(on_probation.code, evidence, back, probation.began_at_ms, until_ms, now_ms)
 
 
 @reason("Wait for the window, or change it.", Trait.EXPECTED)
@@ -733,7 +728,8 @@ def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
     zone = first_zone(windows) if windows else not_before.rpartition(" ")[2]
     until = f"wait until {local_time(begins_ms, zone)}, in {(begins_ms - now_ms) / 3_600_000:.1f} h"
     evidence = f"nodes are upgraded only {', '.join(when)}"
-    return Blocker(window_closed.code, "", since_ms, evidence, (wait(until), change(**changes)))
+    ways = (wait(until), change(**changes))
+    return Blocker(window_closed.code, "", since_ms, evidence, ways, until_ms=begins_ms)
 
 
 def _return_slot(name: str, *, is_member: bool = True) -> Way:

@@ -373,6 +373,16 @@ def broken_by_rollout(snapshot: Snapshot) -> frozenset[str]:
     return _names_where(snapshot, _is_changed_and_broken) - _skipped_by_operator(snapshot)
 
 
+def is_downgrade_in_outage(snapshot: RolloutSnapshot) -> bool:
+    """True if a downgrade has left a member broken, while others are broken by the newer release.
+
+    The older release may fail only because of those others, so that waiting for the member, or for
+    a soak time, would prolong the outage (R64).
+    """
+    is_downgrade = snapshot.record.rollout.kind is RolloutKind.DOWNGRADE
+    return is_downgrade and bool(awaiting_repair(snapshot) and broken_by_rollout(snapshot))
+
+
 def _is_changed_and_broken(record: RolloutRecord, member: Member) -> bool:
     return is_broken(member) and _is_changed(record, member)
 

@@ -1,9 +1,9 @@
 """Chooses which members a rollout upgrades next.
 
 Theory of operation: the choice has three parts. `_most_urgent_first` sorts the pending members,
-with repairs at the front. `_candidates` drops those that must not be taken down now, for example
-because their health is unclear. `next_members` then takes as many from the front as the budget
-allows.
+with repairs at the front. `_candidates` drops those that one of the `turn_waits` holds back, for
+example because their health is unclear. `next_members` then takes as many from the front as the
+budget allows.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from peerupgrade.core.model.service import (
     is_broken,
     is_in_doubt,
     is_unconfirmed,
-    is_unhealthy,
 )
 from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
@@ -35,34 +34,27 @@ from peerupgrade.core.raising.outdated_peers import outdated_peers
 from peerupgrade.core.rollout.budget import (
     blocking_turns,
     down_and_budget,
-    has_too_many_failures,
     members_down_in_store,
     slot_budget,
 )
-from peerupgrade.core.rollout.bystanders import failed_bystanders, next_repairs
+from peerupgrade.core.rollout.bystanders import next_repairs
+from peerupgrade.core.rollout.holdups import member_waits, work_waits
 from peerupgrade.core.rollout.members import (
     awaiting_repair,
-    broken_by_rollout,
-    failed_after_upgrade,
     goes_back,
-    has_rejected_release,
     is_last,
     is_rolling_back,
-    names_in_maintenance,
     needs_second_turn,
     pending_members,
     pending_names,
     running_turns,
     target_version,
 )
-from peerupgrade.core.rollout.preparation import due_to_prepare, is_available, may_lack_release
+from peerupgrade.core.rollout.preparation import is_available, may_lack_release
 from peerupgrade.core.rollout.timing import (
-    may_begin_at_ms,
-    recovers_until_ms,
     settles_at_ms,
-    soaks_until_ms,
 )
-from peerupgrade.core.rollout.turns import is_lost_in_restart
+from peerupgrade.core.rollout.waits import Wait, present_gap, timed_waits
 
 
 def next_members(
@@ -156,56 +148,33 @@ def next_candidate(
     return next(_candidates(snapshot, now_ms, liveness), None)
 
 
+def turn_waits(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> list[Wait]:
+    """Return all that keeps turns from beginning now, in the order in which `why` tells it."""
+    waits = list(work_waits(snapshot, now_ms, liveness))
+    if snapshot.record.rollout.phase is RolloutPhase.ABORTED:
+        return waits
+    of_members = list(member_waits(snapshot, now_ms, liveness))
+    if pending_names(snapshot):
+        order = _most_urgent_first(snapshot, liveness, upgrades_allowed=True)
+        following = next(_not_held_back(snapshot, order, of_members, now_ms, liveness), None)
+        planned = timed_waits(present_gap(snapshot, now_ms, following))
+        waits += [wait for wait in planned if now_ms < wait.until_ms]
+    return waits + of_members
+
+
 def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator[Member]:
     """Yield the members that a rollout could take down next, ignoring how many are down already.
 
-    They come in the order of their upgrades. The master and members with the label `upgrade=last`
-    wait until all other node upgrades have ended.
-
-    A member whose program stays unhealthy comes first, because the new version may repair it. A
-    member whose health is still unclear is left out, unless it is being rolled back, or cannot
-    serve at all without the upgrade. So is a member whose slot an operator has.
+    They come in the order of their upgrades. A member whose program stays unhealthy comes first,
+    because the new version may repair it. The master and members with the label `upgrade=last` wait
+    until all other node upgrades have ended.
     """
-    if not has_rollout(snapshot):
+    if not has_rollout(snapshot) or snapshot.record.rollout.phase is RolloutPhase.ABORTED:
         return
-    record = snapshot.record
-    if record.rollout.phase is RolloutPhase.ABORTED:
-        return
-    # While data is converted back, only the newer release can do that work (R89). So no turn may
-    # install an older release yet, but a turn may install a fix of the newer one.
-    floor = max(record.floor, record.converting_back_from or record.floor)  # mutant: R89 turn
-    rollout = record.rollout
-    # No member is taken down before all have prepared, so that a release which one of them cannot
-    # get costs no service.
-    # mutant: S25
-    upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not due_to_prepare(snapshot, liveness)
-    silent = filter(None, map(rollout.turn_of, liveness.verdicts.keys() - rollout.skipped_set))
-    # An embedded node whose release crashes at its start cannot report a failure. Its silence has
-    # to stop the rollout, or the release would spread to the next nodes.
-    # mutant: R77 silent
-    if any(is_lost_in_restart(snapshot.members.get(turn.node), turn, liveness) for turn in silent):
-        upgrades_allowed = False
-    # The store would refuse the slot of a member in maintenance. Choosing that member would stall
-    # the rollout, although others could go.
-    in_maintenance = names_in_maintenance(snapshot)
-    # Beside an outdated peerupgrade, nodes only go back (R36). A dead member cannot interfere.
-    peers = (liveness.of(member.id) for member in outdated_peers(snapshot))
-    # mutant: R36 turn
-    only_back = any(verdict not in (Verdict.DOWN, Verdict.STOPPED) for verdict in peers)
-    up = (  # mutant: R37 turn
-        member
-        for member in _most_urgent_first(snapshot, liveness, upgrades_allowed=upgrades_allowed)
-        if member.id not in in_maintenance
-        and (not only_back or goes_back(rollout, member))
-        and _is_in_open_zone(snapshot, member, liveness)
-        and is_available(record, member, liveness)
-        and _has_target_release(record, member)
-        and not _may_yet_recover(snapshot, member, now_ms, liveness)
-        # A release below the floor would not be admitted. After a withdrawn probation, the floor
-        # stays up until every node has turned the new behaviour off (R37).
-        and target_version(record, rollout, member) >= floor
-        and (is_rolling_back(rollout, member) or _can_be_upgraded(record, member, now_ms))
-    )
+    record, waits = snapshot.record, turn_waits(snapshot, now_ms, liveness)
+    is_allowed = _takes_nodes_down(record) and all(wait.nodes is not None for wait in waits)
+    order = _most_urgent_first(snapshot, liveness, upgrades_allowed=is_allowed)
+    up = _not_held_back(snapshot, order, waits, now_ms, liveness)
     first = next(up, None)
     if first is None:
         return
@@ -217,6 +186,41 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
     if not _would_overtake(snapshot, first, liveness):
         yield first
         yield from up
+
+
+def _not_held_back(
+    snapshot: RolloutSnapshot,
+    members: Iterable[Member],
+    waits: Iterable[Wait],
+    now_ms: int,
+    liveness: Liveness,
+) -> Iterator[Member]:
+    """Yield the members that no wait names, and that can get their release now.
+
+    The further conditions here have no blocker of their own. `why` shows their causes: another
+    turn, a preparation, or a blocker of the acting version. Any other condition needs a `Wait`.
+    """
+    record = snapshot.record
+    rollout, held = record.rollout, frozenset[str]().union(*(one.nodes or () for one in waits))
+    # While data is converted back, only the newer release can do that work (R89). So no turn may
+    # install an older release yet, but a turn may install a fix of the newer one.
+    floor = max(record.floor, record.converting_back_from or record.floor)  # mutant: R89 turn
+    # Beside an outdated peerupgrade, nodes only go back (R36). A dead member cannot interfere.
+    peers = (liveness.of(member.id) for member in outdated_peers(snapshot))
+    # mutant: R36 turn
+    only_back = any(verdict not in (Verdict.DOWN, Verdict.STOPPED) for verdict in peers)
+    return (  # mutant: R37 turn
+        member
+        for member in members
+        if member.id not in held
+        and (not only_back or goes_back(rollout, member))
+        and _is_in_open_zone(snapshot, member, liveness)
+        and _has_target_release(record, member)
+        and not _may_yet_recover(snapshot, member, now_ms, liveness)
+        # A release below the floor would not be admitted. After a withdrawn probation, the floor
+        # stays up until every node has turned the new behaviour off (R37).
+        and target_version(record, rollout, member) >= floor
+    )
 
 
 def _has_target_release(record: RolloutRecord, member: Member) -> bool:
@@ -305,56 +309,19 @@ def goes_first(member: Member) -> bool:
     return (is_broken(member) or fails_requests(member)) and not is_last(member)
 
 
-def _can_be_upgraded(record: RolloutRecord, member: Member, now_ms: int) -> bool:
-    """True if a member's health allows its upgrade.
-
-    Its program must be healthy, or have been unhealthy for so long that waiting is pointless. A
-    member that cannot serve because its release is below the acting version may always be upgraded.
-    So may one with a rejected release, which nobody expects to recover.
-    """
-    if has_rejected_release(record, member):
-        return True
-    does_not_recover = is_unhealthy(member) and now_ms >= recovers_until_ms(member)
-    # A program whose health is in doubt may still recover. If it were upgraded now, a failure that
-    # it had before would be blamed on the new release.
-    # mutant: health before
-    return not is_in_doubt(member) or does_not_recover or needs_release(record, member)
-
-
-def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:
-    """True unless a pause, a wait or an unhealthy node delays upgrades; rollbacks ignore these."""
-    record = snapshot.record
-    rollout = record.rollout
-    if rollout.pause is not None or has_too_many_failures(rollout):
-        return False
-    if not _takes_nodes_down(record, rollout) or failed_bystanders(snapshot):
-        return False
-    # A bad release must get the time to show itself before the next node is taken down. An upgraded
-    # member that fails stops further turns at once, even before the failure has lasted long enough
-    # to pause the rollout.
-    # mutant: turn soak, turn unhealthy
-    waits = now_ms < soaks_until_ms(snapshot) or bool(failed_after_upgrade(snapshot))
-    # In a downgrade, the older release may fail only because broken nodes still have the newer one.
-    # Waiting would then prolong the outage (R64), so only a member that the downgrade has left
-    # broken still delays it.
-    if waits and rollout.kind is RolloutKind.DOWNGRADE and awaiting_repair(snapshot):
-        waits = not broken_by_rollout(snapshot)
-    return not waits and now_ms >= may_begin_at_ms(record, rollout, now_ms)
-
-
-def _takes_nodes_down(record: ClusterRecord, rollout: Rollout) -> bool:
+def _takes_nodes_down(record: RolloutRecord) -> bool:
     """True if a rollout of this kind and in this phase may take further nodes down.
 
     The result is false if the rollout only gets a release ready, was aborted, or is being rolled
     back. It is also false for a downgrade until all members have confirmed the lower acting
     version.
     """
-    match rollout.phase:
+    match record.rollout.phase:
         case RolloutPhase.PREPARING | RolloutPhase.ROLLING_BACK | RolloutPhase.ABORTED:
             return False
         case RolloutPhase.RUNNING | RolloutPhase.PROBATION:
             pass
-    match rollout.kind:
+    match record.rollout.kind:
         case RolloutKind.PREPARATION:
             return False
         case RolloutKind.DOWNGRADE:

@@ -152,6 +152,13 @@ def is_available(record: ClusterRecord, member: Member, liveness: Liveness) -> b
     return _is_up(record, member) and liveness.is_alive(member.id)
 
 
+def unavailable_names(snapshot: RolloutSnapshot, liveness: Liveness) -> frozenset[str]:
+    """Return the pending members for which `is_available` is false."""
+    up = groups.names_where(snapshot, _is_up, groups.record_without_turns(snapshot))
+    pending = pending_names(snapshot)
+    return (pending - up) | pending.intersection(liveness.verdicts)
+
+
 def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
     """List the preparations that have failed and need an operator."""
     members = snapshot.members

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection
-from math import ceil
 
 from msgspec import Struct
 
@@ -13,9 +12,7 @@ from peerupgrade.core.model.record import FormedRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome, RolloutPhase
 from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, has_rollout
-from peerupgrade.core.model.stages import parse_stages
-from peerupgrade.core.raising.undisturbed import bake_ms
-from peerupgrade.core.rollout.budget import rollout_budget
+from peerupgrade.core.rollout.forecast import forecast_end_ms
 from peerupgrade.core.rollout.members import (
     names_in_turn,
     needs_turn,
@@ -24,9 +21,9 @@ from peerupgrade.core.rollout.members import (
     restored_unprepared,
     rollout_names,
     turn_order,
+    unfinished_names,
 )
 from peerupgrade.core.rollout.preparation import has_prepared
-from peerupgrade.core.rollout.timing import running_bake, soaks_until_ms
 from peerupgrade.core.rollout.turns import turn_progress
 
 
@@ -69,33 +66,19 @@ def rollout_view(snapshot: Snapshot) -> RolloutView | None:
     waiting = pending_names(snapshot)
     rows = tuple(_member_progress(record, rollout, member, waiting) for member in members)
     done = sum(row.state == "done" for row in rows)
-    remaining_s = _remaining_s(snapshot, rollout, len(waiting))
-    return RolloutView(rollout, rows, done, remaining_s, restored_unprepared(snapshot))
+    return RolloutView(rollout, rows, done, _remaining_s(snapshot), restored_unprepared(snapshot))
 
 
-def _remaining_s(snapshot: RolloutSnapshot, rollout: Rollout, waiting: int) -> float | None:
-    """Estimate how many seconds the rollout still needs.
+def _remaining_s(snapshot: RolloutSnapshot) -> float | None:
+    """Estimate how many seconds the rollout still needs, without its pauses.
 
-    `waiting` is the number of members whose upgrade has not begun. Pauses and waits for a
-    maintenance window are not included. The result is None before the first node upgrade has ended.
+    The result is None before the first node upgrade has ended.
     """
-    if (waiting or rollout.turns) and not rollout.turns_done:
+    rollout = snapshot.record.rollout
+    if unfinished_names(snapshot) and not rollout.turns_done:
         return None
-    now_ms, strategy = snapshot.now_ms, rollout.strategy
-    turn_ms = rollout.turns_duration_ms / max(1, rollout.turns_done)
-    left_ms = max((turn.at_ms + turn_ms - now_ms for turn in rollout.turns), default=0.0)
-    left_ms = max(left_ms, soaks_until_ms(snapshot) - now_ms if waiting else 0.0, 0.0)
-    batches = ceil(waiting / rollout_budget(snapshot))
-    left_ms += batches * turn_ms
-    if rollout.phase.is_careful:
-        stages = parse_stages(strategy.stages)[rollout.stages_done :] if waiting else ()
-        left_ms += max(0, batches - (not rollout.turns)) * strategy.soak_ms
-        left_ms += sum(stage.wait_ms or 0 for stage in stages)
-        bake = None if waiting or rollout.turns else running_bake(snapshot)
-        if rollout.kind is RolloutKind.UPGRADE and not (bake and bake.is_over):
-            left_ms += max(0, bake.ends_at_ms - now_ms) if bake else bake_ms(snapshot, strategy)
-        left_ms += strategy.probation_ms
-    return max(1.0, left_ms / 1000)
+    turn_ms = rollout.turns_duration_ms // max(1, rollout.turns_done)
+    return max(1.0, (forecast_end_ms(snapshot, turn_ms) - snapshot.now_ms) / 1000)
 
 
 def rollout_states(snapshot: Snapshot) -> Counter[str] | None:

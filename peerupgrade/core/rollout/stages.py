@@ -5,10 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.snapshot import Snapshot, has_rollout
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.stages import RolloutStage, parse_stages
 from peerupgrade.core.rollout.members import (
-    last_joined_ms,
     pending_names,
     rollout_names,
     upgraded_names,
@@ -34,21 +33,6 @@ def completed_stage(snapshot: Snapshot, rollout: Rollout) -> RolloutStage | None
     if not rollout.phase.is_careful or rollout.turns or upgrades_left(snapshot, rollout):
         return None
     return current_stage(rollout) if pending_names(snapshot) else None
-
-
-def stage_ends_at_ms(snapshot: Snapshot) -> int:
-    """Return when a rollout's next stage begins, by the store's clock; 0 if no time is set.
-
-    The wait starts again when an upgraded node restarts.
-    """
-    if not has_rollout(snapshot):
-        return 0
-    rollout = snapshot.record.rollout
-    stage = completed_stage(snapshot, rollout)
-    if stage is None or stage.wait_ms is None:
-        return 0
-    joined_ms = last_joined_ms(snapshot, upgraded_names(snapshot))
-    return max(rollout.turn_ended_at_ms, joined_ms) + stage.wait_ms
 
 
 def begin_next_stage(snapshot: Snapshot, rollout: Rollout) -> Rollout:

@@ -1,9 +1,7 @@
-"""When a rollout must wait: after each node, after the last, and outside permitted times."""
+"""How long a rollout gives programs to recover, and how long it waits after its last turn."""
 
 from __future__ import annotations
 
-from peerupgrade.core.calendar.dates import moment_ms
-from peerupgrade.core.calendar.windows import opens_at_ms
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import Bake, ClusterRecord, RolloutRecord
@@ -24,40 +22,6 @@ from peerupgrade.core.rollout.members import (
 
 _RECOVERY_MS = 10_000
 OUTAGE_MS = 20_000  # programs may need a moment to replace a node, as by electing a new leader
-
-
-def may_begin_at_ms(record: ClusterRecord, rollout: Rollout, now_ms: int) -> int:
-    """Return the earliest time at which the rollout's schedule allows taking a node down.
-
-    The schedule consists of its start time, its maintenance windows, and the periods in which
-    operators have frozen upgrades. The result is `now_ms` if nodes may be taken down now, and
-    always for a rollback.
-    """
-    # A rollback ends an incident, so it does not wait. Every other turn obeys the schedule.
-    if not rollout.phase.is_careful:  # mutant: turn window
-        return now_ms
-    strategy = rollout.strategy
-    opens_ms = opens_at_ms(strategy.windows, max(now_ms, moment_ms(strategy.not_before)))
-    if not rollout.kind.obeys_freezes:
-        return opens_ms
-    # This is a loop because the first window after one freeze may lie in another freeze.
-    while freeze := record.freeze_at(opens_ms):  # mutant: S26 turn
-        opens_ms = opens_at_ms(strategy.windows, freeze.ends_at_ms)
-    return opens_ms
-
-
-def soaks_until_ms(snapshot: Snapshot) -> int:
-    """Return until when upgraded nodes must run before the next one is taken down.
-
-    This soak time is on the store's clock, and 0 if there is none, as in a rollback. It starts
-    again when a node restarts, so a release that crashes does not spread.
-    """
-    record = snapshot.record
-    rollout = record.rollout if record is not None else None
-    if rollout is None or not rollout.strategy.soak_ms or not rollout.phase.is_careful:
-        return 0
-    began_ms = max(rollout.turn_ended_at_ms, last_joined_ms(snapshot, upgraded_names(snapshot)))
-    return began_ms + rollout.strategy.soak_ms if began_ms else 0
 
 
 def recovers_until_ms(member: Member, from_ms: int = 0) -> int:

@@ -29,7 +29,7 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.rollout_kinds import RolloutKind
-from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot, has_rollout
+from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.rollout.budget import canaries_left, has_too_many_failures
 from peerupgrade.core.rollout.bystanders import note_earlier_failures, note_how_others_coped
@@ -61,7 +61,7 @@ from peerupgrade.core.rollout.preparation import (
     next_preparations,
 )
 from peerupgrade.core.rollout.slots import has_slot
-from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage, stage_ends_at_ms
+from peerupgrade.core.rollout.stages import begin_next_stage
 from peerupgrade.core.rollout.turns import (
     installs_version,
     is_over,
@@ -69,6 +69,7 @@ from peerupgrade.core.rollout.turns import (
     turn_progress,
     turn_text,
 )
+from peerupgrade.core.rollout.waits import present_gap
 
 
 def rollout_decision(
@@ -252,7 +253,7 @@ def _note_unfinished_tasks(
     )
 
 
-def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
+def _pause_for_review(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     """Return the decision that follows the canaries, a stage or too many failures; or None."""
     record, strategy = snapshot.record, rollout.strategy
     have = len(upgraded_names(snapshot))
@@ -274,13 +275,14 @@ def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -
     return None
 
 
-def _end_stage(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
+def _end_stage(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     """Return the decision to begin a rollout's next stage, or to pause for approval; or None."""
-    stage, record = completed_stage(snapshot, rollout), snapshot.record
+    gap, record = present_gap(snapshot, now_ms), snapshot.record
+    stage = gap.stage
     # The upgrades of a stage are not its end: the release must also run for the stage's waiting
     # time.
     # mutant: STAGEt
-    if stage is None or rollout.pause is not None or now_ms < stage_ends_at_ms(snapshot):
+    if stage is None or rollout.pause is not None or now_ms < gap.stage_ends_at_ms:
         return None
     following, have = begin_next_stage(snapshot, rollout), len(upgraded_names(snapshot))
     if stage.wait_ms is None:
