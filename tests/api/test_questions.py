@@ -227,6 +227,8 @@ async def test_why_names_every_blocker():
             "subject": "n2",
             "since": "2026-05-28T18:26:40.123Z",
             "since_ms": NOW_MS - 2 * HOUR_MS,
+            "until": None,
+            "until_ms": None,
             "evidence": "n2 has 1.0 installed, the newest is 2.0",
             "remedy": "install 2.0 on n2; or exclude it if it is gone for good: peerupgrade exclude"
             " n2 --confirm-stopped --reason gone",

@@ -5,7 +5,12 @@ import pytest
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.strategy import StrategyOptions
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
-from peerupgrade.cli.terminal.rollout_progress import Delays, rollout_text, short_progress
+from peerupgrade.cli.terminal.rollout_progress import (
+    Delays,
+    rollout_text,
+    short_progress,
+    waiting_text,
+)
 
 HOLD = Blocker(code="hold", evidence="ann holds it", remedy="release it", urgent=False)
 
@@ -67,3 +72,23 @@ def test_a_failed_step_comes_before_its_nodes():
         for name in ("n2", "n3")
     )
     assert short_progress(Rollout(members=members)).endswith(", install failed on n2 and n3")
+
+
+@pytest.mark.parametrize(
+    ("blockers", "ending"),
+    [
+        ([Blocker(code="any", in_progress=True, until_ms=1)], "done, about 2h left"),
+        ([Blocker(code="any", until_ms=1)], "done, waiting, about 2h left"),
+        ([Blocker(code="any", until_ms=1), Blocker(code="rollout_paused")], "done, waiting"),
+    ],
+)
+def test_the_time_left_is_shown_if_every_wait_has_an_end(blockers, ending):
+    rollout = Rollout(done=1, total=2, remaining_s=7200.0)
+    assert rollout_text(Upgrade(blockers=tuple(blockers)), rollout).endswith(ending)
+
+
+@pytest.mark.parametrize(("until_ms", "is_told"), [(1, True), (None, False)])
+def test_the_progress_line_tells_any_planned_wait_whatever_its_code(until_ms, is_told):
+    blocker = Blocker(code="new", evidence="it rests", in_progress=True, until_ms=until_ms)
+    upgrade = Upgrade(rollout=Rollout(version="2.0"), blockers=(blocker,))
+    assert waiting_text(upgrade).endswith(", it rests") is is_told

@@ -137,7 +137,7 @@ class Cell(Rollouts):
             case "pause":
                 self.steer(commands.PauseRollout("bob", "looking"))
             case "freeze":
-                freeze = Freeze("today", 0, 2**60, "bob", "holidays")
+                freeze = Freeze("today", 0, 2**41, "bob", "holidays")
                 self.operate(SetFreezes(self.record.revision, (freeze,), "frozen", "bob", ""))
             case "hold":
                 self.operate(SetHold("bob", "looking"))

@@ -470,6 +470,7 @@ class Blocker(Response, frozen=True, kw_only=True):
     Attributes:
         code: The kind of blocker.
         subject: The name of a node, or empty.
+        until: When it ends, if it is a planned wait such as a soak time or a freeze.
         evidence: What was observed.
         remedy: What to do about it.
         in_progress: Whether the cluster is working on it, and needs no operator.
@@ -483,6 +484,8 @@ class Blocker(Response, frozen=True, kw_only=True):
     subject: str = ""
     since: str | None = None
     since_ms: int | None = None
+    until: str | None = None
+    until_ms: int | None = None
     evidence: str = ""
     remedy: str = ""
     in_progress: bool = False

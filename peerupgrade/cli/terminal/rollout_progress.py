@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from functools import partial
 
 from peerupgrade.api.assessed import concerns_of
 from peerupgrade.api.structs.status import Blocker
@@ -10,26 +11,15 @@ from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
 from peerupgrade.cli.terminal.values import plain, span
+from peerupgrade.core.explain.delays import is_delay, is_failure, is_work_between_turns
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names, names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.step_names import shown_step
-from peerupgrade.core.reasons import cluster_reasons, data_reasons, member_reasons, rollout_reasons
 
 _LASTING_REPORTS = 2
 _REPEATED_CHARS_MAX = 30  # a longer error is told only once on a screen
-# These explain why a rollout takes no node down for a while.
-_TIMED = (rollout_reasons.soaking.code, rollout_reasons.baking.code)
 _NAMED_MAX = 10  # more nodes that are down are counted by their step
 _IS_NEXT = "is next"
-_FAILURES = (
-    rollout_reasons.step_failed.code,
-    rollout_reasons.step_unknown.code,
-    rollout_reasons.unhealthy_after.code,
-    rollout_reasons.unhealthy_beside.code,
-    rollout_reasons.drained.code,
-    rollout_reasons.verify_failed.code,
-    member_reasons.program_unhealthy.code,
-)
 
 
 def without_errors(text: str, rollout: Rollout, told: str) -> str:
@@ -46,7 +36,7 @@ def failures(upgrade: Upgrade) -> dict[str, str]:
     return {
         plain(blocker.subject): plain(blocker.evidence)
         for blocker in upgrade.blockers
-        if blocker.code in _FAILURES and not blocker.in_progress
+        if is_failure(blocker)
     }
 
 
@@ -102,8 +92,8 @@ def waiting_text(upgrade: Upgrade) -> str:
     release = f"rollback of {rollout.version}" if rollout.rollback else rollout.version
     what = rollout.task if rollout.kind.keeps_versions else release
     is_idle = not any(map(is_busy, rollout.members))
-    codes = (data_reasons.converting.code,) if upgrade.converting_back_from else _TIMED
-    waits = [blocker.evidence for blocker in upgrade.blockers if is_idle and blocker.code in codes]
+    work = partial(is_work_between_turns, converts_back=bool(upgrade.converting_back_from))
+    waits = [blocker.evidence for blocker in upgrade.blockers if is_idle and work(blocker)]
     return ", ".join([f"{what}: {short_progress(rollout)}", *waits[:1]])
 
 
@@ -121,20 +111,21 @@ def finished_text(upgrade: Upgrade, rollout_id: str) -> str:
 
 
 def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:
-    """Describe a rollout's progress, with the remaining time unless it is blocked."""
-    waits = any(_is_delay(blocker, rollout) for blocker in upgrade.blockers)
-    left = f", about {span(rollout.remaining_s)} left" if rollout.remaining_s else ""
+    """Describe a rollout's progress, with the remaining time unless a wait has no known end."""
+    delays = [blocker for blocker in upgrade.blockers if _is_delay(blocker, rollout)]
+    is_known = rollout.remaining_s and all(blocker.until_ms for blocker in delays)
+    left = f", about {span(rollout.remaining_s)} left" if is_known else ""
     verb = "rolled back" if rollout.rollback else "done"
     count = f"{plain(rollout.done)} of {plain(rollout.total)} nodes {verb}"
-    return f"{_bar(rollout)}, {count}{', waiting' if waits else left}"
+    return f"{_bar(rollout)}, {count}{', waiting' if delays else ''}{left}"
 
 
 def _is_delay(blocker: Blocker, rollout: Rollout | None) -> bool:
-    """True if a blocker keeps the rollout waiting, rather than being a part of its work."""
-    if blocker.code == cluster_reasons.hold.code and rollout is not None:
-        # Of all phases of a rollout, only a probation needs the acting version to rise.
-        return bool(rollout.strategy and rollout.strategy.probation_s) and not rollout.rollback
-    return not blocker.in_progress or blocker.code == member_reasons.expected_back.code
+    # Of all phases of a rollout, only a probation needs the acting version to rise.
+    needs_raise = rollout is None or (
+        bool(rollout.strategy and rollout.strategy.probation_s) and not rollout.rollback
+    )
+    return is_delay(blocker, needs_raise=needs_raise)
 
 
 class Delays:
