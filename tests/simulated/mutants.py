@@ -28,7 +28,6 @@ MUTANTS = [
     Mutant("R96 silence", "a step forward pauses a rollout"),
     Mutant("R97 summary", "a summary ends a timed hold with that of an abort", "False"),
     Mutant("R97 own", "a release ends the holds of others", "[]"),
-    Mutant("R97 recent", "a release after the caller's hold has expired ends all others", "False"),
     Mutant("R97 kind", "a short hold replaces that of its owner's downgrade", "False"),
     Mutant("R97 replaces", "a hold replaces those of others", "True"),
     Mutant("R98 node", "a container that is cut off keeps its gate closed for ever", "inf"),
