@@ -15,6 +15,7 @@ from peerupgrade.api.handling import (
     HISTORY_PARTS,
     changed,
     live_snapshot,
+    only_for,
     strategy_of_request,
     unusable,
 )
@@ -59,11 +60,12 @@ class GoingBackOrders:
         if not has_scope(Scope.ADMIN) and going_back.is_only_abort(snapshot, command):
             # Unlike the other command, this one cannot lower the version if the state has changed.
             abort = AbortRollout(request.by, request.reason, rollback=True, now=request.now)
-            return _accepted(await self._view.run_command(abort), installs=True)
+            reply = await self._view.run_command(only_for(request.rollout, abort))
+            return _accepted(reply, installs=True)
         require_scope(Scope.ADMIN)
         if course.is_lowered:
             return _repeated(snapshot)
-        return await self._order(command, request.lossy, installs=course.installs)
+        return await self._order(command, request.lossy, request.rollout, installs=course.installs)
 
     async def plan_downgrade(self, request: requests.PlanDowngrade) -> DowngradePlan:
         """Return whether the cluster can go back to a version."""
@@ -79,7 +81,7 @@ class GoingBackOrders:
             snapshot = live_snapshot(await self._view.report())
             if await self._has_gone_back(snapshot, version):
                 return _repeated(snapshot)
-        return await self._order(command, request.lossy, installs=request.install)
+        return await self._order(command, request.lossy, None, installs=request.install)
 
     async def _parse(self, version: str) -> Version:
         return (await self._view.read_scheme()).parse(version)
@@ -105,7 +107,12 @@ class GoingBackOrders:
         return bool(known)
 
     async def _order(
-        self, command: StartDowngrade, lossy: Mapping[str, Sequence[str]], *, installs: bool
+        self,
+        command: StartDowngrade,
+        lossy: Mapping[str, Sequence[str]],
+        named: requests.NamedRollout | None,
+        *,
+        installs: bool,
     ) -> GoingBack:
         version, by = command.version, command.by
         if command.converts_back:
@@ -113,7 +120,7 @@ class GoingBackOrders:
         elif lossy:
             raise HttpError(422, "only a conversion back loses fields", "add --convert-back")
         only_acting = RequestDowngrade(version, by, command.reason, command.converts_back)
-        reply = await self._view.run_command(command if installs else only_acting)
+        reply = await self._view.run_command(only_for(named, command if installs else only_acting))
         return _accepted(reply, installs=installs)
 
     async def _plan(

@@ -8,12 +8,14 @@ from dataclasses import replace
 
 from peerupgrade.api import responses
 from peerupgrade.api.guard import HttpError
-from peerupgrade.api.structs import status
+from peerupgrade.api.structs import requests, status
 from peerupgrade.api.structs.strategy import StrategyChanges, changes_in
 from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.messages.replies import Done, Reply
 from peerupgrade.core.model.rollout_options import DEFAULT_STRATEGY, Changes, Strategy
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.rollout.commands import ForRollout, OperatorCommand
+from peerupgrade.core.rollout.named_rollout import NamedRollout
 from peerupgrade.errors import ConfigError, UnavailableError
 
 HISTORY_PARTS = (1000, 10_000)  # entries to read; the second is all that the store keeps
@@ -63,3 +65,10 @@ def changed(reply: Reply) -> status.ClusterRecord:
             hint="check the replicas, then repeat the command",
         )
     return responses.cluster_record(reply.view.record)
+
+
+def only_for(named: requests.NamedRollout | None, command: OperatorCommand) -> OperatorCommand:
+    """Tie a command to the rollout that its request names, if it names one."""
+    if named is None:
+        return command
+    return ForRollout(NamedRollout(named.id, named.state), command)

@@ -25,6 +25,7 @@ from peerupgrade.api.handling import (
     changed,
     changes_of_request,
     live_snapshot,
+    only_for,
     strategy_of_request,
     unusable,
 )
@@ -67,7 +68,6 @@ from peerupgrade.core.raising.migration_orders import MigrationOrder
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
-from peerupgrade.core.rollout.named_rollout import NamedRollout
 from peerupgrade.core.rollout.script_slots import with_budget_left
 from peerupgrade.errors import ConfigError, DataError, RefusedError, UnavailableError
 from peerupgrade.guide.html import html_page, search_page
@@ -301,7 +301,7 @@ class Handlers:
 
     @_answers(Contract.end_bake)
     async def _end_bake(self, request: requests.RolloutOrder) -> status.ClusterRecord:
-        command = _only_for(request.rollout, EndBake(request.by, request.reason))
+        command = only_for(request.rollout, EndBake(request.by, request.reason))
         return changed(await self._view.run_command(command))
 
     @_answers(Contract.add_freeze)
@@ -594,22 +594,22 @@ class Handlers:
     @_answers(Contract.pause_upgrade)
     async def _pause_upgrade(self, request: requests.PauseUpgrade) -> upgrade.Upgrade:
         command = commands.PauseRollout(request.by, request.reason)
-        return await self._run_command(_only_for(request.rollout, command))
+        return await self._run_command(only_for(request.rollout, command))
 
     @_answers(Contract.resume_upgrade)
     async def _resume_upgrade(self, request: requests.RolloutOrder) -> upgrade.Upgrade:
         command = commands.ResumeRollout(request.by, request.reason)
-        return await self._run_command(_only_for(request.rollout, command))
+        return await self._run_command(only_for(request.rollout, command))
 
     @_answers(Contract.retry_node)
     async def _retry_node(self, request: requests.RetryNode) -> upgrade.Upgrade:
         command = commands.RetryNode(request.name, request.by, request.reason, request.unprepared)
-        return await self._run_command(_only_for(request.rollout, command))
+        return await self._run_command(only_for(request.rollout, command))
 
     @_answers(Contract.skip_node)
     async def _skip_node(self, request: requests.SkipNode) -> upgrade.Upgrade:
         command = commands.SkipNode(request.name, request.by, request.reason, request.now)
-        return await self._run_command(_only_for(request.rollout, command))
+        return await self._run_command(only_for(request.rollout, command))
 
     @_answers(Contract.abort_upgrade)
     async def _abort_upgrade(self, request: requests.AbortUpgrade) -> upgrade.Upgrade:
@@ -621,7 +621,7 @@ class Handlers:
         command = commands.AbortRollout(
             request.by, request.reason, request.rollback, request.now, version, request.owner
         )
-        return await self._run_command(_only_for(request.rollout, command))
+        return await self._run_command(only_for(request.rollout, command))
 
     async def _run_command(self, command: commands.OperatorCommand) -> upgrade.Upgrade:
         reply = await self._view.run_command(command)
@@ -646,12 +646,3 @@ class Handlers:
     @_answers(Contract.start_downgrade)
     async def _start_downgrade(self, request: requests.StartDowngrade) -> upgrade.GoingBack:
         return await self._going_back.downgrade(request)
-
-
-def _only_for(
-    named: requests.NamedRollout | None, command: commands.OperatorCommand
-) -> commands.OperatorCommand:
-    """Tie a command to the rollout that its request names, if it names one."""
-    if named is None:
-        return command
-    return commands.ForRollout(NamedRollout(named.id, named.state), command)

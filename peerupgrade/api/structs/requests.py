@@ -540,6 +540,7 @@ class StartRollback(Rollback, frozen=True, kw_only=True):
     by: Line
     reason: Text = ""
     lossy: dict[Line, tuple[Line, ...]] = msgspec.field(default_factory=dict)
+    rollout: NamedRollout | None = None
 
 
 class PlanDowngrade(Downgrade, frozen=True, kw_only=True):

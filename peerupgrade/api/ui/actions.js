@@ -70,16 +70,13 @@ const ACTIONS = {
     done: (_answer, { name }, rollout) => `${rollout} goes on without ${name}.`,
   },
   rollback: {
-    title: "Roll back all nodes", path: "v1/downgrade/start", preview: rollbackPreview,
+    title: "Roll back all nodes", path: "v1/rollback", ofRollout: true, preview: rollbackPreview,
+    // A token with the scope `operate` may only take back the upgrade that is running.
+    isAllowed: () => state.scope === "admin" || isUpgrading(state.upgrade.rollout),
     effect: "Nothing changes until you confirm this preview.",
     fields: [{ name: "version", label: "Version to return to", required: true }],
-    done: (_answer, { version }) => `The rollback to ${version} has started.`,
-  },
-  // A token with the scope `operate` may roll back a rollout only as an abort.
-  abortAndRollBack: {
-    title: "Roll back all nodes", path: "v1/upgrade/abort", ofRollout: true,
-    effect: "The rollout is aborted, and every node returns to the last good release.",
-    done: (_answer, _body, rollout) => `${rollout} is being rolled back.`,
+    done: ({ installs, is_repeated: isRepeated }, { version }) => (isRepeated ? `Nothing was changed, because the rollback to ${version} was ordered already.`
+      : installs ? `The rollback to ${version} has started.` : `The acting version is being lowered. Deploy ${version} once the cluster acts at it, and then release the hold.`),
   },
   exclude: {
     title: "Exclude the member", forSeveral: "Exclude", path: "v1/exclude",
@@ -100,6 +97,7 @@ const ACTIONS = {
 };
 
 const listed = (names) => (names.length > 3 ? nodes(names.length) : new Intl.ListFormat("en-GB").format(names));
+const isUpgrading = (rollout) => Boolean(rollout) && !(rollout.task || rollout.downgrade || rollout.rollback);
 const ownersOf = (holds) => [...new Set(holds.map((one) => one.by))];
 
 /**
@@ -110,7 +108,7 @@ const ownersOf = (holds) => [...new Set(holds.map((one) => one.by))];
  */
 function actionButton(name, { subjects = [], values = {}, title, about } = {}) {
   const action = ACTIONS[name];
-  if (!may(action.path)) return null;
+  if (!may(action.path) || action.isAllowed?.() === false) return null;
   const names = action.forSeveral ? subjects : [];
   title ??= names.length > 1 ? `${action.forSeveral} ${listed(names)}` : [action.title, ...names].join(": ");
   // With its key, a button that has the focus never turns into another action.
@@ -216,15 +214,20 @@ function keepPreviewed(action, input, preview, confirm) {
 
 /** Ask the node what a rollback would do, or what forbids it. */
 async function rollbackPreview(version) {
-  const plan = await call("v1/downgrade/plan", { version, install: true }, PREVIEW_MS);
+  const plan = await call("v1/rollback/plan", { version }, PREVIEW_MS);
+  const refusal = (text) => ({ ok: false, content: h("p", { class: "error" }, text) });
+  if (plan.is_lowered) return refusal(`The rollback to ${plan.version} was ordered already. Deploy it with your platform once the cluster acts at it.`);
+  if (plan.ok && !plan.gives_up && state.scope !== "admin") return refusal(`A rollback to ${plan.version} needs a token with the scope admin.`);
   const order = plan.order.length > NODES_MAX ? nodes(plan.order.length) : plan.order.join(", ");
   const steps = [
     plan.gives_up && `The rollout to ${plan.gives_up} is aborted.`,
     plan.lowers && `All nodes behave as ${plan.version}, no longer as ${plan.acting}.`,
-    plan.order.length ? `${order} ${plan.order.length === 1 ? "gets" : "get"} ${plan.version}, in this order.` : null,
+    plan.order.length ? `${plan.version} is installed on ${order}${plan.order.length > 1 && plan.order.length <= NODES_MAX ? ", in this order" : ""}.` : null,
+    !plan.installs && `You deploy ${plan.version} with the platform that runs the containers. A hold keeps the acting version until you release it.`,
   ];
   const content = [
     plan.ok ? h("ol", {}, steps.filter(Boolean).map((text) => h("li", {}, text))) : h("p", { class: "error" }, `A rollback to ${plan.version} is not possible now.`),
+    plan.ok && !plan.gives_up ? h("p", {}, `${plan.records ? `${plan.version} can read all ${number(plan.records)} shared records. ` : ""}Whether ${plan.version} can read what your programs store elsewhere is not checked.`) : null,
     plan.obstacles.map((one) => h("p", {}, `${one.evidence}. What to do: ${one.remedy}`)),
     plan.warnings.map((text) => h("p", {}, h("strong", {}, "Warning: "), text)),
     plan.ok && plan.order.length ? h("p", { class: "dim" }, `If ${plan.version} fails and no node serves, one node may get the newer release back, so pause the rollout before you restore a database.`) : null,

@@ -115,9 +115,7 @@ const bakeButton = ({ bake }) => (bake && !bake.is_over ? actionButton("endBake"
 /** The button to go back, during an upgrade or after it. Its preview says what forbids that. */
 function rollbackButton() {
   const { rollout, rollback_to: version } = state.upgrade;
-  const isInTheWay = rollout && (rollout.task || rollout.downgrade || rollout.rollback);
-  return isInTheWay || !(rollout || version) ? null : actionButton("rollback", { values: { version, install: true } })
-    ?? (rollout && actionButton("abortAndRollBack", { values: { rollback: true } }));
+  return (rollout ? isUpgrading(rollout) : version) ? actionButton("rollback", { values: { version } }) : null;
 }
 
 const rolloutButtons = (rollout) => [actionButton(rollout.pause ? "resume" : "pause"), actionButton("abort")];
@@ -166,7 +164,7 @@ const remedyOf = (concern) => [
   concern.remedy && !concern.in_progress ? h("p", {}, `What to do: ${concern.remedy}`) : null,
   // A hold is released in the list of holds, where its button can name the owner.
   buttons(concern.actions.filter((action) => action !== "release" && action in ACTIONS).map((action) =>
-    actionButton(action, { subjects: concern.subjects, values: action === "rollback" ? { version: versionOf(concern), install: true } : {} }))),
+    actionButton(action, { subjects: concern.subjects, values: action === "rollback" ? { version: versionOf(concern) } : {} }))),
 ];
 
 /** The holds of the acting version, with one button for all those of an owner. */

@@ -11,7 +11,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 from aiohttp import ClientSession, web
-from fake_node import HOLD, MEMBERS, NOW_MS, OLDER, RECORD, FakeNode, serving
+from fake_node import AT_2, HOLD, MEMBERS, NOW_MS, OLDER, RECORD, FakeNode, serving
 
 from peerupgrade.api.rollout_picture import COLOURS
 from peerupgrade.api.tokens import Scope, Token
@@ -27,6 +27,7 @@ from peerupgrade.core.model.record import Bake
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.ways import exclude
 from peerupgrade.core.node import MastershipConfig, NodeCore
+from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.commands import (
     AbortRollout,
@@ -454,10 +455,31 @@ def test_roll_back_is_one_step_away(open_page, node, scope):
         page.wait_for_selector("#done:not(:empty)")
         page.context.close()
     (asked,) = node.asked
+    assert asked.named == NamedRollout(ROLLOUT.id, "running")
     if scope is Scope.ADMIN:
-        assert (type(asked), str(asked.version)) == (StartDowngrade, "1.0")
+        assert (type(asked.command), str(asked.command.version)) == (StartDowngrade, "1.0")
     else:
         assert asked.command == AbortRollout("ann (ann)", "broken", rollback=True)
+
+
+def test_after_an_upgrade_of_containers_an_admin_can_lower_the_version(open_page, node):
+    new = {"installed": AT_2.acting, "operating": AT_2.acting, "ephemeral": True}
+    record = replace(AT_2, completion=replace(AT_2.completion, before="1.0", version="2.0"))
+    members = {name: replace(one, **new) for name, one in MEMBERS.items()}
+    node.knows(record=record, members=members, slots={})
+    node.the_report = replace(node.the_report, blockers=())
+    with serving(node, others=[Token(b"operating", Scope.OPERATE, "ci")]) as (url, _):
+        page = open_page(f"{url}/ui#token=operating")
+        page.wait_for_selector("text=Hold the acting version")
+        assert "Roll back" not in text(page)
+        page.goto(f"{url}/ui#token=secret")
+        page.click("text=Roll back all nodes")
+        page.wait_for_selector(".preview >> text=You deploy 1.0 with the platform")
+        submit(page)
+        page.wait_for_selector("#done >> text=The acting version is being lowered")
+        page.context.close()
+    lower = RequestDowngrade(RECORD.acting, "ann", "closing")
+    assert node.asked == [ForRollout(NamedRollout("", "ended"), lower)]
 
 
 def test_without_scripts_there_is_a_plain_status(open_page, url):

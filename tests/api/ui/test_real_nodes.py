@@ -219,5 +219,16 @@ async def test_a_completed_upgrade_is_rolled_back_after_a_preview(nodes, page):
     await page.fill("[name=version]", "1.0")
     await page.wait_for_selector(".preview:has-text('behave as 1.0, no longer as 2.0')")
     assert (await nodes.ask("n1", "status"))[1]["acting"] == "2.0"
+
+    # The preview holds only for the state from which it was made.
+    await nodes.ask("n1", "upgrade", "start", "3.0", "--not-before", "2099-01-01")
+    await page.click("dialog button.main")
+    await page.wait_for_selector("dialog .error:has-text('meant for another rollout')")
+    await page.click("dialog >> text=Cancel")
+    await page.wait_for_selector("button:text-is('Abort the rollout')")
+    await nodes.ask("n1", "upgrade", "abort")
+    await page.wait_for_selector("button:text-is('Start a rollout')")
+
+    await fill_in(page, "Roll back all nodes", version="1.0")
     assert await confirm(page) == "The rollback to 1.0 has started."
     await page.wait_for_selector("div:has(> dt:text-is('Acting version')) dd:text-is('1.0')")
