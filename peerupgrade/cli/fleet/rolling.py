@@ -134,8 +134,10 @@ class _Watch:
                 fails.
         """
         state, self.upgrade = await read_cluster(self._cluster)
+        verdict = assessment_of(self.upgrade).verdict
         if state.state != "ready":  # the evidence in the note changes with every second
-            self.report(state.note, key=(state.state, assessment_of(self.upgrade).verdict.brief))
+            is_routine = state.state == "upgrading" and self.upgrade.rollout is not None
+            self.report(verdict.brief if is_routine else state.note, key=(state.state, verdict.brief))
         if state.verdict.is_broken:
             self.broken_at_ms = state.now_ms or 0
         # A running rollout may be the very repair, and pauses by itself if it fails.
@@ -146,7 +148,7 @@ class _Watch:
         # Patience would never end for a migration, because each attempt looks like progress.
         migrated = outcome_of_migrations(self.upgrade) if is_blocked else None
         if state.state == "paused" or is_stuck or (migrated and migrated.failure):
-            raise self.needs_operator(assessment_of(self.upgrade).verdict.evidence or state.note)
+            raise self.needs_operator(verdict.evidence or state.note)
         return state
 
     def report(self, what: str, key: object = None) -> None:
