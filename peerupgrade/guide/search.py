@@ -72,7 +72,15 @@ def search(query: str) -> list[Match]:
             (_MARK, _MARK, _PASSAGE_WORDS, any_term, _HEADING_WEIGHT),
         )
         found = [Match(sections[number], passage.split(_MARK)) for number, passage in rows]
-    return sorted(found, key=lambda match: _words(match.section.heading) != wanted)
+
+    def rank(match: Match) -> tuple[bool, bool]:
+        # BM25 favours short sections, and the reference of the HTTP interface has hundreds.
+        return _words(
+            match.section.heading
+        ) != wanted, is_question and match.section.topic == "http"
+
+    is_question = query.rstrip().endswith("?")
+    return sorted(found, key=rank)
 
 
 def _words(text: str) -> list[str]:

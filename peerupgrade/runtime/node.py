@@ -707,7 +707,7 @@ class Node:
             callback: A function that takes a `peerupgrade.Notification`.
             events: The events to report: `blocked`, and changes in the history, such as `raised` or
                 `rollout-paused`.
-            blocked_s: How long something must hold back the upgrade to count as `blocked`.
+            blocked_s: How long the cluster must need an operator to count as `blocked`.
 
         Raises:
             ConfigError: The callback is not a function, another one is already registered, or there

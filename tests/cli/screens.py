@@ -3,12 +3,14 @@
 import asyncio
 import html
 import io
+import json
 import re
 from contextlib import aclosing
 from functools import cache
 
 from rich.console import Console
 
+from peerupgrade.api.discovery import find
 from peerupgrade.cli.inspect.top import TopScreen, _ask
 from peerupgrade.cli.options.target import Target, connect
 from peerupgrade.core.liveness.conditions import condition_of
@@ -77,7 +79,7 @@ def with_other_probes(report, rng):
     return replace(report, snapshot=replace(report.snapshot, members=members))
 
 
-def render(node, run, report):
+def render(node, run, report, only=()):
     """Return the exit code and the text of each screen, with one space between words."""
     record = report.snapshot.record
     node.the_report, node.the_gossip, node.findings = report, None, []
@@ -97,11 +99,39 @@ def render(node, run, report):
     if record.rollout is None and record.rollout_end is not None:
         commands["wait"] = ("upgrade", "status", "--timeout", "0.001s")
     screens = {}
-    for name, words in commands.items():
+    for name in only or commands:
+        words = commands[name]
         code, out, err = run(*words)
         screens[name] = code, f"{out}\n{err}"
-    screens |= {name: (0, text) for name, text in asyncio.run(_other_screens(node)).items()}
+    if not only:
+        screens |= {name: (0, text) for name, text in asyncio.run(_other_screens(node)).items()}
     return {name: (code, re.sub(" +", " ", text)) for name, (code, text) in screens.items()}
+
+
+def states_of_verdict(node, run, folder):
+    """Return the state of the verdict in each place that has it as a value, after `render`."""
+    file = folder / "fleet.toml"
+    file.write_text(f'[[clusters]]\nname = "blue"\nservers = ["{find()[0].url}"]')
+    (of_fleet,) = json.loads(run("fleet", "status", "--file", str(file), "-o", "json")[1])[
+        "clusters"
+    ]
+    found = {"fleet": of_fleet["verdict"]}
+    for words in ("status", "why", "upgrade status"):
+        found[words] = json.loads(run(*words.split(), "--json")[1])["assessment"]["verdict"][
+            "state"
+        ]
+    return found | asyncio.run(_other_states(node)), of_fleet["state"]
+
+
+async def _other_states(node):
+    client = connect(Target())
+    await until(lambda: not node.followers)
+    async with aclosing(client.board()) as boards:
+        board = await anext(boards)
+    metric = re.findall(
+        r'^peerupgrade_verdict{state="(\w+)"} 1', await client.metrics(), re.MULTILINE
+    )
+    return {"page": board.headline.verdict, "metric": " ".join(metric)}
 
 
 async def _other_screens(node):

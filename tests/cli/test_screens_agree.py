@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from peerupgrade.core.liveness.conditions import MemberCondition
-from tests.cli.screens import conditions, render, states, with_other_probes
+from tests.cli.screens import conditions, render, states, states_of_verdict, with_other_probes
 from tests.support.parsing import parse_repetitions_once
 
 _VERDICTS = "All is well|In progress|Waiting|Degraded|Stopped|Stopping|Action needed|Warning|The "
@@ -157,3 +157,20 @@ def wide_and_quick(monkeypatch, quiet_surroundings):
 def test_the_screens_agree(node, run, first):
     reports = sample(range(first, first + 4), 100)
     assert faults_in(reports, node, run, CHECKS) == {}
+
+
+_STATES = {"All is well": "well", "Stopping": "stopped", "The ": "unknown"}
+
+
+def test_a_fleet_the_metric_and_the_page_have_the_verdict_of_status(node, run, tmp_path):
+    seen = set()
+    for report in sample(range(1, 5), 100):
+        words, _ = verdict(render(node, run, report, only=("status",))["status"][1])
+        state = _STATES.get(words, words.lower().replace(" ", "_"))
+        found, of_fleet = states_of_verdict(node, run, tmp_path)
+        assert found == dict.fromkeys(found, state)
+        is_broken = any(one in _TROUBLED for one in conditions(report).values())
+        # The next cluster would be upgraded.
+        assert of_fleet != "ready" or (state in ("well", "in_progress") and not is_broken)
+        seen |= {state, of_fleet}
+    assert seen >= {"well", "in_progress", "waiting", "action_needed", "ready", "blocked"}

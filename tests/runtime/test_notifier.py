@@ -9,6 +9,7 @@ from peerupgrade.core.explain.notifications import POSITION, new_changes
 from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.messages.requests import ReadSnapshot, ReleaseHold, SetHold
 from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.raising.freezes import AddFreeze
 from peerupgrade.core.rollout.commands import StartRollout
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.operators import notifier
@@ -195,6 +196,26 @@ async def test_a_receiver_that_asks_for_a_pause_gets_it(cluster, receiver):
     receiver.refuse = {}
     await cluster.advance(minutes=10)
     assert receiver.events() == ["held", "released"]
+
+
+async def test_a_dead_host_is_told_although_no_upgrade_waits_for_it(cluster, receiver):
+    await start(cluster, receiver, "a", "b", events=["blocked"], blocked_s=60)
+    await cluster.crash("b")
+    await cluster.advance(seconds=50)
+    assert receiver.got == []
+    await cluster.advance(minutes=30)
+    (text,) = receiver.texts()
+    assert text.startswith("b is unreachable")
+
+
+async def test_a_wait_that_ends_by_itself_is_not_told(cluster, receiver):
+    await start(cluster, receiver, "a", events=["blocked"], blocked_s=60)
+    operations = cluster.nodes["a"].operations
+    await operations.run_command(AddFreeze("2000-01-01..2099-01-01", "ann", "holidays"))
+    cluster.nodes["a"].installed_changed("2.0")
+    await cluster.advance(minutes=30)
+    assert [one.code for one in operations.cached_report().blockers] == ["frozen"]
+    assert receiver.got == []
 
 
 async def test_equal_blockers_of_several_nodes_are_sent_as_one(cluster, receiver):

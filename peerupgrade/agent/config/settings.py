@@ -406,7 +406,7 @@ class AgentSettings:
         Seconds,
         about(
             NOTIFICATIONS,
-            "Seconds that something must hold back the upgrade before it is notified as blocked."
+            "Seconds for which the cluster must need an operator before it is notified as blocked."
             " A possible outage in a rollout is notified at once.",
         ),
     ] = 600.0

@@ -137,7 +137,9 @@ class _Watch:
         verdict = assessment_of(self.upgrade).verdict
         if state.state != "ready":  # the evidence in the note changes with every second
             is_routine = state.state == "upgrading" and self.upgrade.rollout is not None
-            self.report(verdict.brief if is_routine else state.note, key=(state.state, verdict.brief))
+            self.report(
+                verdict.brief if is_routine else state.note, key=(state.state, verdict.brief)
+            )
         if state.verdict.is_broken:
             self.broken_at_ms = state.now_ms or 0
         # A running rollout may be the very repair, and pauses by itself if it fails.

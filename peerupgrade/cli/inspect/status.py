@@ -229,7 +229,8 @@ def _upgrade_lines(cluster: Cluster, state: str) -> Iterator[tuple[str, str]]:
     upgrade, last, now_ms = cluster.upgrade, cluster.last_upgrade, cluster.now_ms
     if cluster.bake is not None and not cluster.bake.is_over:
         left_ms = max(0, (cluster.bake.ends_at_ms or 0) - (now_ms or 0))
-        yield "bake", f"{plain(cluster.bake.version)} becomes active in {span(left_ms / 1000)}"
+        when = "only after the hold" if cluster.holds else f"in {span(left_ms / 1000)}"
+        yield "bake", f"{plain(cluster.bake.version)} becomes active {when}"
     if upgrade is not None:
         yield (
             "upgrade",
