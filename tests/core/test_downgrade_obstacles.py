@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holds import Hold, HoldCause
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.migration_notes import NoteState
 from peerupgrade.core.model.record import CompletedUpgrade, Downgrade, UpgradeInProgress
@@ -169,7 +169,8 @@ def test_only_the_rollout_that_has_asked_for_a_downgrade_allows_it_and_pauses_at
     asking = record("2.0", master="a", rollout=the_rollout, downgrade=downgrade)
     assert rules(asking, A) == ([] if is_its_own else ["rollout_under_way"])
     refused = refuse_downgrade(asking, "b is gone", 9)
-    pause = Hold("a", "the acting version cannot be lowered, because b is gone", 9)
+    reason = "the acting version cannot be lowered, because b is gone"
+    pause = Hold("a", reason, 9, stated_cause=HoldCause.FAULT)
     assert (refused.downgrade, refused.rollout.pause) == (None, pause if is_its_own else None)
 
 

@@ -4,7 +4,8 @@ import pytest
 
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import EndedRollout
-from peerupgrade.core.rollout.commands import AbortRollout, StartRollout, apply_command
+from peerupgrade.core.rollout.changes import lift_pause_of
+from peerupgrade.core.rollout.commands import AbortRollout, PauseRollout, StartRollout, apply_command
 from peerupgrade.core.rollout.decisions import BY_FAILURES
 from peerupgrade.core.rollout.named_abort import latest_rollout, why_nothing_to_abort
 from peerupgrade.errors import RefusedError
@@ -118,3 +119,11 @@ def test_the_refusal_says_what_has_become_of_the_rollout(shown, owner, why):
 )
 def test_an_abort_belongs_to_the_first_operator_who_has_ordered_it(how, by):
     assert apply_command(running(**how), abort(now=True)).rollout.aborted_by == by
+
+
+@pytest.mark.parametrize("by", ["b", BY_FAILURES])
+def test_a_pause_stays_an_operators_even_under_the_name_of_a_node_or_an_option(by):
+    paused = apply_command(running(), PauseRollout(by, "a closer look")).rollout
+    assert lift_pause_of(paused, "b") == paused
+    shown = view(brought("a"), member("b"), rollout=paused)
+    assert latest_rollout(shown, V("2.0")).stopped_by == by

@@ -167,8 +167,12 @@ def _doubt(snapshot: FormedSnapshot, release: Version | None) -> str:
     if has_rollout(snapshot) and failed_bystanders(snapshot):
         return f"older nodes fail beside {release}"
     pause = record.rollout.pause if record.rollout is not None else None
-    if pause is not None and pause.by in snapshot.excluded and pause.by not in snapshot.members:
-        return f"{pause.by} was excluded since"
+    if (
+        pause is not None
+        and pause.faulty_node in snapshot.excluded
+        and pause.faulty_node not in snapshot.members
+    ):
+        return f"{pause.faulty_node} was excluded since"
     is_crashing = any(crash.installed == release for crash in snapshot.crashes)
     return f"{release} has crashed" if is_crashing else ""
 

@@ -20,13 +20,15 @@ class HoldCause(StrEnum):
     DOWNGRADE = "downgrade"
     ABORTED_DOWNGRADE = "aborted downgrade"
     STARTUP = "startup"  # the acting version rose for an application that is still starting
+    FAULT = "fault"  # a rollout has paused because of the node in `by`
+    CHECKPOINT = "checkpoint"  # it has paused as the option in `by` asks, such as "canary"
 
 
 class Hold(Struct, frozen=True):
     """An order that keeps the acting version from rising, or pauses a rollout or a conversion.
 
-    0.6.0 neither writes the last two fields nor keeps them. So read them through `cause` and
-    `downgraded_from`, which fall back on that release's wording of the reason.
+    0.6.0 neither writes the last two fields nor keeps them. So read them through the properties,
+    which fall back on that release's wording of the reason, and on its use of `by`.
     """
 
     by: str
@@ -49,6 +51,14 @@ class Hold(Struct, frozen=True):
         if is_given_up_note(self.reason):
             return HoldCause.ABORTED_DOWNGRADE
         return HoldCause.STARTUP if self.reason == STARTUP_NOTE else HoldCause.ORDER
+
+    @property
+    def faulty_node(self) -> str:
+        """The node whose fault has paused a rollout; "" if an operator or an option has done so.
+
+        For a pause of 0.6.0, which does not tell them apart, this is whoever has set it.
+        """
+        return self.by if self.stated_cause in (HoldCause.FAULT, None) else ""
 
     @property
     def downgraded_from(self) -> str | None:

@@ -474,5 +474,6 @@ def refuse_downgrade(record: ClusterRecord, why: str, now_ms: int) -> ClusterRec
     rollout = record.rollout
     if rollout is not None and _is_requested_by_rollout(record):
         reason = f"the acting version cannot be lowered, because {why}"
-        rollout = replace(rollout, pause=rollout.pause or Hold(record.master, reason, now_ms))
+        pause = Hold(record.master, reason, now_ms, stated_cause=HoldCause.FAULT)
+        rollout = replace(rollout, pause=rollout.pause or pause)
     return replace(record, downgrade=None, rollout=rollout)

@@ -54,7 +54,7 @@ def include_again(rollout: Rollout, node: str) -> Rollout:
 
 def lift_pause_of(rollout: Rollout, node: str) -> Rollout:
     """Return the rollout without its pause if this member's failure has caused the pause."""
-    is_cause = rollout.pause is not None and rollout.pause.by == node
+    is_cause = rollout.pause is not None and rollout.pause.faulty_node == node
     return replace(rollout, pause=None) if is_cause else rollout
 
 

@@ -25,7 +25,7 @@ from peerupgrade.core.model import advised
 from peerupgrade.core.model.good_release import good_release, is_too_late
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holders import holds_of
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holds import ordered_hold
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord
@@ -503,7 +503,7 @@ def _change(
             strategy = dataclasses.replace(rollout.strategy, **command.changes)
             return replace(rollout, strategy=strategy), HistoryKind.ROLLOUT_CHANGED
         case PauseRollout():
-            pause = Hold(command.by, command.reason, snapshot.now_ms)
+            pause = ordered_hold(command.by, command.reason, snapshot.now_ms)
             return replace(rollout, pause=pause), HistoryKind.ROLLOUT_PAUSED
         case ResumeRollout():
             return _resume(snapshot, rollout), HistoryKind.ROLLOUT_RESUMED
@@ -626,7 +626,7 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
                 abort_or_roll_back(rollout),
                 run(advised.Skip(), turn.node).only(If.TRUSTED),
             )
-    paused_by, bystanders = rollout.pause.by, failed_bystanders(snapshot)
+    paused_by, bystanders = rollout.pause.faulty_node, failed_bystanders(snapshot)
     if paused_by in blamed_members(snapshot):  # the operator accepts the failed requests or crashes
         rollout = overrule_disturbances(snapshot, rollout)
         snapshot = with_rollout(snapshot, rollout)

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.holds import Hold, HoldCause
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
@@ -20,9 +20,16 @@ def changed(kind: DecisionKind, record: ClusterRecord, rollout: Rollout, inputs:
     return Decision(kind, replace(record, rollout=rollout), inputs)
 
 
-def paused_by(record: ClusterRecord, rollout: Rollout, by: str, why: str, now_ms: int) -> Decision:
+def paused_by(
+    record: ClusterRecord,
+    rollout: Rollout,
+    by: str,
+    why: str,
+    now_ms: int,
+    cause: HoldCause = HoldCause.FAULT,
+) -> Decision:
     """Return the decision to pause a rollout; `by` is the node or the option that caused that."""
-    paused = replace(rollout, pause=Hold(by, why, now_ms))
+    paused = replace(rollout, pause=Hold(by, why, now_ms, stated_cause=cause))
     return changed(DecisionKind.ROLLOUT_PAUSED, record, paused, why)
 
 

@@ -195,16 +195,22 @@ def _preparing(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Iter
 
 def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> Iterator[Blocker]:
     pause = rollout.pause
-    if pause is None or rollout.turn_of(pause.by) or rollout.preparation_of(pause.by):
+    if (
+        pause is None
+        or rollout.turn_of(pause.faulty_node)
+        or rollout.preparation_of(pause.faulty_node)
+    ):
         return
-    if pause.by in {member.id for member in _failing_after_upgrade(snapshot, rollout, liveness)}:
+    if pause.faulty_node in {
+        member.id for member in _failing_after_upgrade(snapshot, rollout, liveness)
+    }:
         return
-    if rollout.phase.goes_forward and pause.by in failed_bystanders(snapshot):
+    if rollout.phase.goes_forward and pause.faulty_node in failed_bystanders(snapshot):
         return
     if has_too_many_failures(rollout):
         yield reasons.paused_by_failures(pause, rollout)
         return
-    member = snapshot.members.get(pause.by)
+    member = snapshot.members.get(pause.faulty_node)
     if member and member.turn_progress and member.turn_progress.undo_began is not None:
         yield reasons.paused_by_takeover(pause, member, rollout)
         return
@@ -212,9 +218,9 @@ def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> 
         yield reasons.paused_by_outage(pause, member)
         return
     recovered = (
-        pause.by in upgraded_names(snapshot) | pending_names(snapshot)
-        and is_healthy(snapshot.members[pause.by].health)
-        and pause.by not in liveness.unreachable
+        pause.faulty_node in upgraded_names(snapshot) | pending_names(snapshot)
+        and is_healthy(snapshot.members[pause.faulty_node].health)
+        and pause.faulty_node not in liveness.unreachable
     )
     yield reasons.paused(pause, recovered=recovered)
 
@@ -331,7 +337,7 @@ def _unhealthy(
                 )
                 if rollout.takes_all_back and blocker.ways[0].act == Act.WAIT:
                     blocker = blocker.without(Act.SKIP)  # its turn is what repairs it
-            has_paused = rollout.pause is not None and rollout.pause.by == member.id
+            has_paused = rollout.pause is not None and rollout.pause.faulty_node == member.id
             is_sampling = member.health.awaits_samples or is_healthy(member.health)
             is_warming_up = is_warm_up_note(member.health.note)
             is_normal = (is_sampling or is_warming_up) and _responds(member, liveness)
@@ -372,5 +378,5 @@ def _unreachable_after(
         is_explained = member.id in blamed_members(snapshot) or not is_healthy(member.health)
         # A single failed probe puts a member in doubt, but is no failure yet.
         is_unreachable = member.id in why_failed and not is_explained
-        if pause is not None and member.id == pause.by and is_unreachable:
+        if pause is not None and member.id == pause.faulty_node and is_unreachable:
             yield reasons.unreachable_after(member, why_failed[member.id], rollout)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from peerupgrade.core.model.holds import Hold, HoldCause
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
@@ -48,9 +49,7 @@ def latest_rollout(snapshot: Snapshot, version: Version) -> LatestRollout | None
         title = f"the {'rollout' if latest.kind.can_be_rolled_back else 'downgrade'} to"
         title += f" {latest.version}"
         return LatestRollout(title, is_named, latest.by, latest.phase, stopped_by=stopped_by)
-    # A rollout that pauses by itself does so in the name of a node or of an option.
-    own = {BY_CANARY, BY_FAILURES, BY_STAGE, record.master, *snapshot.members, *snapshot.excluded}
-    if running.pause is not None and running.pause.by not in own:
+    if running.pause is not None and _is_ordered(running.pause, snapshot):
         stopped_by = running.pause.by
     can_interrupt = any(not turn.interrupts for turn in running.turns)
     return LatestRollout(
@@ -79,3 +78,13 @@ def why_nothing_to_abort(
     if latest.phase is RolloutPhase.ABORTED and not (now and latest.can_interrupt):
         return f"{title} was aborted already"
     return "" if latest.is_running else f"{title} has ended already"
+
+
+def _is_ordered(pause: Hold, snapshot: Snapshot) -> bool:
+    """True if an operator has paused the rollout."""
+    if pause.stated_cause is not None:
+        return pause.stated_cause is HoldCause.ORDER
+    # In 0.6.0, a rollout that pauses by itself only does so in the name of a node or of an option.
+    master = snapshot.record.master if snapshot.record is not None else ""
+    own = {BY_CANARY, BY_FAILURES, BY_STAGE, master, *snapshot.members, *snapshot.excluded}
+    return pause.by not in own

@@ -25,6 +25,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
+from peerupgrade.core.model.holds import HoldCause
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import Rollout, Turn
@@ -264,14 +265,14 @@ def _pause_for_review(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) 
     if strategy.canary and rollout.pause is None and canaries_done:
         why = f"{rollout.count_text(have, 'member')}: check them, then resume"
         reviewed = replace(rollout, strategy=dataclasses.replace(strategy, canary=0))
-        return paused_by(record, reviewed, BY_CANARY, why, now_ms)
+        return paused_by(record, reviewed, BY_CANARY, why, now_ms, HoldCause.CHECKPOINT)
     stage = _end_stage(snapshot, rollout, now_ms)
     if stage is not None:
         return stage
     returning = rollout.rolling_back_set & pending_names(snapshot)
     if has_too_many_failures(rollout) and rollout.pause is None and not returning:
         why = f"{for_history(rollout.failed)} failed; failures allowed: {strategy.failures}"
-        return paused_by(record, rollout, BY_FAILURES, why, now_ms)
+        return paused_by(record, rollout, BY_FAILURES, why, now_ms, HoldCause.CHECKPOINT)
     return None
 
 
@@ -287,6 +288,6 @@ def _end_stage(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Deci
     following, have = begin_next_stage(snapshot, rollout), len(upgraded_names(snapshot))
     if stage.wait_ms is None:
         why = f"{rollout.count_text(have, 'member')}: check them, then resume"
-        return paused_by(record, following, BY_STAGE, why, now_ms)
+        return paused_by(record, following, BY_STAGE, why, now_ms, HoldCause.CHECKPOINT)
     why = f"{have} members have run {rollout.version} for {stage.wait_ms / 1000:g} s"
     return changed(DecisionKind.STAGE_ENDED, record, following, why)

@@ -279,7 +279,7 @@ def _last_that_worked(
     rollout = snapshot.record.rollout
     # A pause shows a failure only if a member has caused it. An operator who has paused the rollout
     # is there to decide.
-    has_failed = overdue if rollout.pause is None else rollout.pause.by in snapshot.members
+    has_failed = overdue if rollout.pause is None else rollout.pause.faulty_node in snapshot.members
     # The other nodes may recover by themselves, now that the new release is gone from this one.
     if not (rollout.takes_all_back and has_failed) or now_ms < settles_at_ms(rollout):
         return None
