@@ -362,7 +362,7 @@ def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Bloc
     `progress` describes that step of the node's upgrade, such as install. `responds` says whether
     the node is reachable.
     """
-    name, what = member.id, f"from {progress.before.text} to {progress.version.text}"
+    name, what = member.id, progress.change_text
     if progress.kind.keeps_version:
         what = f"task {progress.task!r}"
     evidence = f"{name}, {what}: {shown_step(progress.step)} {progress.state}{_note(progress)}"
@@ -513,7 +513,7 @@ def catching_up(member: Member, acting: Version, freeze: Freeze | None) -> Block
     ways: Ways = (NO_ACTION,)
     if progress is not None:
         step = "prepare" if progress.awaits_preparation else shown_step(progress.step)
-        evidence = f"{name} catches up from {progress.before} to {progress.version}"
+        evidence = f"{name} catches up {progress.change_text}"
         evidence += f"; attempt {progress.attempt}" if progress.attempt > 1 else ""
         evidence += f": {step} {progress.state}" + (_note(progress) if has_stopped else "")
     is_frozen = freeze is not None and (progress is None or has_stopped)
