@@ -5,7 +5,12 @@ import pytest
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import EndedRollout
 from peerupgrade.core.rollout.changes import lift_pause_of
-from peerupgrade.core.rollout.commands import AbortRollout, PauseRollout, StartRollout, apply_command
+from peerupgrade.core.rollout.commands import (
+    AbortRollout,
+    PauseRollout,
+    StartRollout,
+    apply_command,
+)
 from peerupgrade.core.rollout.decisions import BY_FAILURES
 from peerupgrade.core.rollout.named_abort import latest_rollout, why_nothing_to_abort
 from peerupgrade.errors import RefusedError
