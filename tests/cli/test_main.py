@@ -320,6 +320,8 @@ def test_output_is_whole_after_ctrl_z_and_fg():
         ("redis://127.0.0.1:1/0", "redis://:hush@localhost:1", False),
         ("redis://127.0.0.1:1/0", "redis://127.0.0.1:1/2", True),
         ("redis://127.0.0.1:1/0", "redis://127.0.0.1:no-port", True),
+        ("/var/lib/shop", "/var/lib/shop/", False),
+        ("/var/lib/shop", "/var/lib/staging", True),
         ("", "redis://127.0.0.1:1", True),  # the node has started its own store
     ],
 )
@@ -332,5 +334,6 @@ def test_a_variable_that_may_name_another_store_causes_a_warning_and_forbids_ord
         code, _, err = run("status")
         assert (code, "PEERUPGRADE_STORE" in err) == (0, warns)
         assert "PEERUPGRADE_STORE" not in run("status", "--node", "n1")[2]
-        assert run("bake", "end")[0] == (ExitCode.USAGE if warns else 0)
+        for order in ("bake", "end"), ("master", "resign"):
+            assert run(*order)[0] == (ExitCode.USAGE if warns else 0)
         assert run("bake", "end", "--node", "n1")[0] == 0

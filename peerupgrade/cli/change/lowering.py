@@ -35,7 +35,7 @@ async def wait_for_lowering(
 
     async def decided(client: Client) -> str | None:
         cluster = await client.cluster()
-        if cluster.live is False or cluster.downgrade is not None:
+        if cluster.live is False or cluster.verified is False or cluster.downgrade is not None:
             wait.report("waiting for the master's decision", every_s=_PROGRESS_S)
             return None
         return "" if cluster.acting == version else await _refusal(client)

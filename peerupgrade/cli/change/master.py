@@ -41,6 +41,8 @@ async def resign(*, target: Target = DEFAULT) -> None:
     """
     chosen = choose(target)
     client = chosen.client
+    if chosen.check is not None:  # the order goes to the master by its name, which skips this
+        await chosen.check(is_order=True)
     if not target.server and not target.node:
         cluster = await client.cluster()
         name = chosen.cluster if chosen.visitor else target.cluster

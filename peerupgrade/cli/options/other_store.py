@@ -9,6 +9,7 @@ apart, and its identity tells a store from one that was restored from its backup
 from __future__ import annotations
 
 import asyncio
+import os
 from contextlib import aclosing
 from dataclasses import dataclass
 
@@ -28,6 +29,8 @@ def has_other_address(named: str, running: Running) -> bool:
     from peerupgrade.adapters.redis.url import parse_store_url
 
     def place(store: str) -> object:
+        if "://" not in store:  # the directory of a store that the nodes start
+            return os.path.realpath(store)
         url = parse_store_url(store)
         hosts = {("" if is_loopback(host) else host, port) for host, port in url.hosts}
         return hosts, url.path, url.service, url.db
