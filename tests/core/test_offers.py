@@ -209,3 +209,8 @@ def test_such_a_repair_may_be_given_up_once_its_whole_release_has_failed(step, s
 def test_advice_in_words_is_not_judged_as_the_command_that_it_resembles():
     way = replace(run(advised.Resume()), words="resume it on your platform")
     assert offered(cluster(member("a")), way) == (way,)
+
+
+def test_a_conversion_back_is_checked_as_the_downgrade_that_it_is():
+    command = command_of(run(advised.Downgrade(V("1.0"), convert_back=True)), "ann")
+    assert (command.version, command.converts_back) == (V("1.0"), True)

@@ -4,16 +4,18 @@ import pytest
 
 from peerupgrade.core.calendar.dates import check_moment, moment_ms
 from peerupgrade.core.explain.why import find_blockers
-from peerupgrade.core.liveness.verdicts import ALL_ALIVE
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Verdict
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import MembershipState, Slot
 from peerupgrade.core.model.record import Probation
+from peerupgrade.core.model.rollout import TurnStep
+from peerupgrade.core.model.ways import Act
 from peerupgrade.core.rollout import holdups, waits
 from peerupgrade.core.rollout.order import next_members, turn_waits
 from peerupgrade.core.rollout.progress import rollout_view
-from tests.core.builders import V, member
-from tests.core.rollouts import NOW_MS, brought, health, rollout, turn, view
+from tests.core.builders import V, are_down, member
+from tests.core.rollouts import NOW_MS, at, brought, health, rollout, turn, view
 from tests.support.values import replace
 
 TURN_MS, HOUR_MS = 60_000, 3_600_000
@@ -99,3 +101,35 @@ def test_the_master_words_no_evidence(monkeypatch):
     shown = after_one_turn(*others, soak_ms=HOUR_MS, stages="1:2h", not_before=LATER)
     assert not next_members(shown, NOW_MS)
     assert next_deadline_ms(shown, NOW_MS, 0) == NOW_MS + HOUR_MS
+
+
+def described(shown, liveness=ALL_ALIVE):
+    return [one for wait in turn_waits(shown, NOW_MS, liveness) for one in wait.describe()]
+
+
+def test_a_node_that_is_lost_in_its_restart_holds_all_others_back():
+    lost = member("a", turn_progress=at(TurnStep.RESTART), has_own_program=True)
+    shown, liveness = view(lost, member("b"), rollout=rollout(turn("a"), budget=3)), are_down("a")
+    assert not next_members(shown, NOW_MS, liveness)
+    (blocker,) = described(shown, liveness)
+    assert "a has not come back from its restart" in blocker.evidence
+
+
+def test_a_member_that_is_not_alive_is_passed_over():
+    shown, liveness = after_one_turn(member("b"), member("c")), are_down("b", Verdict.STOPPED)
+    assert [one.id for one in next_members(shown, NOW_MS, liveness)] == ["c"]
+    assert [wait.nodes for wait in turn_waits(shown, NOW_MS, liveness)] == [{"b"}]
+    assert described(shown, liveness) == []  # until the store shows that it does not serve
+
+
+@pytest.mark.parametrize(("order", "first"), [("3.11", Act.ABORT), ("2.5", Act.RESUME)])
+def test_a_downgrade_that_has_restored_the_newer_release_is_to_be_aborted(order, first):
+    paused = rollout(version=V("1.0"), downgrade=True, pause=Hold("a", "1.0 fails", NOW_MS))
+    (blocker,) = described(view(brought("a", order), rollout=paused))
+    assert blocker.ways[0].act == first
+
+
+def test_a_broken_member_is_not_to_be_skipped_in_the_downgrade_that_repairs_it():
+    back = rollout(version=V("1.0"), downgrade=True)
+    (blocker,) = described(view(member("a", "2.0", health=health()), rollout=back))
+    assert [way.act for way in blocker.ways] == [Act.WAIT]
