@@ -17,8 +17,9 @@ record is high enough. Whatever the last release does not know declares its leve
     stages: Annotated[str, about(..., level=levels.Level(5))]    an option or a setting
 
 `levels.ANY` declares that the last release does no harm by ignoring it.
-`tests/releases/test_levels.py` compares these declarations with that release. They enforce nothing:
-the rule that writes the field, or accepts the option, must ask for the level first.
+`tests/releases/test_levels.py` compares these declarations with that release. An option of a
+rollout is refused below its level. The other declarations enforce nothing: the rule that writes the
+field, or accepts the setting, must ask for the level first.
 """
 
 LOWEST_LEVEL = 1

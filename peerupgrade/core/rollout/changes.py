@@ -8,9 +8,11 @@ from typing import cast
 
 from msgspec.structs import replace
 
+from peerupgrade.base.reading.declarations import declarations
 from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout, Turn
-from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Changes, Strategy
+from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Changes, Strategy, option_name
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
 from peerupgrade.core.model.ways import Refusal, fix
@@ -94,6 +96,21 @@ def check_has_effect(rollout: Rollout, changes: Changes) -> None:
             Rule.NOTHING_TO_ROLL_BACK,
             fix("leave out --bake, --probation and --on-unhealthy"),
         )
+
+
+def check_is_spoken(record: ClusterRecord | None, changes: Changes) -> None:
+    """Refuse an option that a master of an earlier release would ignore; see `model/levels.py`."""
+    declared = declarations(Strategy)
+    for name, value in changes.items():
+        level = declared[name].level
+        if record is not None and record.level < level and value != getattr(ONE_BY_ONE, name):
+            raise Refusal(
+                f"{option_name(name)} needs protocol level {level}, but the cluster uses"
+                f" {record.level}",
+                Rule.LEVEL_TOO_LOW,
+                fix("update peerupgrade on all nodes; peerupgrade doctor lists the older ones"),
+                fix("leave the option out"),
+            )
 
 
 def check_member(snapshot: Snapshot, rollout: Rollout, node: str) -> None:

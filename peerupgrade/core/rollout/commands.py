@@ -76,6 +76,7 @@ from peerupgrade.core.rollout.changes import (
     abandon_turn,
     changes_of,
     check_has_effect,
+    check_is_spoken,
     check_member,
     include_again,
     leave_out,
@@ -262,6 +263,7 @@ def apply_command(
     if isinstance(command, ForRollout):
         check_is_latest(snapshot, command.named)
         return apply_command(snapshot, command.command)
+    check_is_spoken(snapshot.record, _options_in(command))
     if isinstance(command, RequestDowngrade):
         return request_downgrade(snapshot, command)
     if isinstance(command, StartDowngrade):
@@ -289,6 +291,12 @@ def apply_command(
     else:
         rollout, kind = _roll_back_ended(snapshot, record, command), HistoryKind.ROLLED_BACK
     return SetRollout(record.revision, rollout, kind, command.by, command.reason)
+
+
+def _options_in(command: OperatorCommand) -> Changes:
+    if isinstance(command, StartRollout | StartTask | StartDowngrade):
+        return changes_of(command.strategy)
+    return command.changes if isinstance(command, ChangeRollout) else {}
 
 
 def _check_is_meant(snapshot: Snapshot, command: AbortRollout, version: Version) -> None:
