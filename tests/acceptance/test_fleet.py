@@ -9,6 +9,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find
 from peerupgrade.cli import main
 from peerupgrade.errors import ExitCode
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio
 
@@ -92,3 +93,31 @@ async def test_the_fleet_stops_at_the_first_failure_and_goes_on_later(agents, fl
     code, states, told = await fleet("start", "2.0")
     assert code == ExitCode.OK, told
     assert [one["acting"] for one in states] == ["2.0", "2.0"]
+
+
+async def test_a_rollback_during_the_soak_stops_the_fleet(agents, fleet):
+    await begin(agents)
+    file = agents.directory / "fleet.toml"
+    file.write_text(file.read_text().replace("soak_s = 1\n", "soak_s = 20\n"))
+    east = next(Client(one.url, one.token) for one in find() if one.cluster == "east")
+
+    async def is_complete():
+        return (await east.cluster()).last_upgrade is not None
+
+    running = asyncio.create_task(fleet("start", "2.0"))
+    await eventually(is_complete)
+    await asyncio.sleep(2)  # or the fleet may not have seen the end of its rollout yet
+    await east.rollback(by="ann", strategy={"soak_s": 0})
+    code, _, told = await running
+    assert (code, "east has left 2.0" in told) == (ExitCode.REFUSED, True), told
+    assert (await fleet("status"))[1][1]["members"] == {"1.0": 1}
+
+
+async def test_two_entries_for_one_cluster_are_refused(agents, fleet):
+    await begin(agents)
+    file = agents.directory / "fleet.toml"
+    _, east, _ = file.read_text().split("[[clusters]]")
+    twin = east.replace('"east"', '"west"')
+    file.write_text(f"[[clusters]]{east}[[clusters]]{twin}")
+    code, _, told = await fleet("start", "2.0")
+    assert (code, "east and west are the same cluster" in told) == (ExitCode.USAGE, True)

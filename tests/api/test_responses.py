@@ -18,7 +18,7 @@ HOLD = holds.Hold("ann", "closing", 1000)
 
 
 def test_given_fields_replace_those_of_the_source():
-    assert Hold.of(HOLD, by="bob") == Hold(by="bob", reason="closing", at_ms=1000)
+    assert Hold.of(HOLD, by="bob") == Hold(by="bob", reason="closing", at_ms=1000, cause="order")
 
 
 def test_values_get_their_declared_types():

@@ -11,7 +11,13 @@ from peerupgrade.core.assessment.unchecked import probe_notes
 from peerupgrade.core.assessment.values import Note, State
 from peerupgrade.core.explain.notifications import new_blockers
 from peerupgrade.core.model.evidence import release_evidence
-from peerupgrade.core.model.member import Health, HealthState, ProbeAnswer, ProcessReport
+from peerupgrade.core.model.member import (
+    Health,
+    HealthState,
+    MembershipState,
+    ProbeAnswer,
+    ProcessReport,
+)
 from peerupgrade.core.model.record import CompletedUpgrade
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.planning.known_releases import known_releases, unknown_release_warnings
@@ -206,3 +212,13 @@ def test_a_fault_that_blocks_no_upgrade_is_notified_by_its_age_and_only_while_it
 def test_a_fault_with_a_blocker_is_not_notified_twice():
     fault = member_reasons.program_unhealthy(member("a", health=Health(HealthState.UNHEALTHY)))
     assert Alarms().causes(assessed([fault]).verdict, [fault], 1000) == [fault]
+
+
+def test_a_member_without_a_rollout_has_had_its_state_since_its_last_change():
+    away = member("a", membership=MembershipState.AWAY, changed_at_ms=7)
+    facts = facts_of(ClusterReport((), True, NOW_MS, "", snapshot(record(), away), NOW_MS))
+    assert (facts.rollout, facts.members[0].since_ms) == (None, 7)
+
+
+def test_no_job_is_known_before_the_store_has_answered():
+    assert ClusterReport((), False, 0, "", None, NOW_MS).jobs == []

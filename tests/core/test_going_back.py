@@ -70,7 +70,8 @@ def test_a_repetition_for_hosts_follows_a_rollout_with_the_same_goal(state, repe
 
 
 def test_the_default_is_the_release_before_the_last_upgrade():
-    assert default_version(cluster("2.0", "2.0", completion=CompletedUpgrade("1.0", "2.0", 1, 2)))
+    upgraded = cluster("2.0", "2.0", completion=CompletedUpgrade("1.0", "2.0", 1, 2))
+    assert default_version(upgraded) == V("1.0")
     for seen in cluster("2.0", "2.0"), snapshot(None):
         with pytest.raises(ConfigError, match="knows no version before"):
             default_version(seen)

@@ -118,6 +118,7 @@ class Hold(Response, frozen=True, kw_only=True):
 
     Attributes:
         until: When it ends by itself; null if an operator must end it.
+        cause: Why it was set, such as `order`, `abort` or `downgrade`; empty from 0.6.0.
     """
 
     by: str = ""
@@ -126,6 +127,7 @@ class Hold(Response, frozen=True, kw_only=True):
     at_ms: int | None = None
     until: str | None = None
     until_ms: int | None = None
+    cause: str = ""
 
 
 class Freeze(Response, frozen=True, kw_only=True):

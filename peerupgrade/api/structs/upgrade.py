@@ -355,9 +355,11 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
         blockers: The reasons why this upgrade could not finish. With `ok`, they only delay it.
         current_blockers: The reasons why the upgrade in progress has not finished.
         unchecked: What nothing has checked, such as which release a program runs.
+        is_rejected: Whether this release was aborted or rolled back before.
     """
 
     ok: bool = False
+    is_rejected: bool = False
     version: str = ""
     lowest_supported: str | None = None
     acting: str | None = None

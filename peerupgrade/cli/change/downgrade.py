@@ -11,9 +11,10 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.structs.upgrade import DowngradePlan, GoingBack
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.change import open_jobs, previews
-from peerupgrade.cli.change.lowering import stand_in_master, wait_for_lowering
+from peerupgrade.cli.change.lowering import lowering_failure, release_command, stand_in_master
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, Reason, author, flag, option
+from peerupgrade.cli.options.duration import Timeout
 from peerupgrade.cli.options.target import DEFAULT, Target, choose_for_verdict, connect
 from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.show import print_item, print_message, print_pairs
@@ -88,7 +89,7 @@ def _print(plan: DowngradePlan) -> None:
 
 
 @command("downgrade start", responds="start_downgrade")
-async def start(
+async def start(  # noqa: PLR0913 - these are the options of the command
     version: _Version,
     /,
     *,
@@ -100,6 +101,7 @@ async def start(
             name=("--wait", "--wait-for-jobs"),
         ),
     ] = False,
+    timeout: Timeout = None,
     convert_back: ConvertBack = False,
     lossy: Lossy = (),
     by: By = None,
@@ -122,8 +124,8 @@ async def start(
 
     With --wait the exit code is 0 once every node operates at the version, and its release may
     serve. It is 5 if the master has refused the downgrade, if the conversion was aborted or needs
-    an operator, or if a due job has no newer worker. If the cluster has gone back to the version
-    already, the command changes nothing, and only waits.
+    an operator, if a due job has no newer worker, or after --timeout. If the cluster has gone back
+    to the version already, the command changes nothing, and only waits.
 
     Examples:
         peerupgrade downgrade plan 1.0
@@ -143,11 +145,11 @@ async def start(
         **previews.lossy_argument(lossy),
     )
     version, master = order.lowered_to, stand_in_master(chosen)
+    wait = wait or timeout is not None
     has_waited = wait or master is not None
     if has_waited:
-        waiting = NodeWait(target, client)
-        failure = await wait_for_lowering(waiting, version, until_it_serves=True, master=master)
-        failure = failure or (await open_jobs.wait_failure(waiting, version) if wait else "")
+        waiting = NodeWait(target, client, timeout)
+        failure = await lowering_failure(waiting, version, waits=wait, master=master)
         client = waiting.client
         if failure:
             target.printed_json(client)
@@ -167,7 +169,7 @@ def _result(order: GoingBack, *, convert_back: bool, has_waited: bool) -> str:
     if has_waited and converts:
         return (
             f"all nodes operate at {version}, and the acting version is held. Now deploy {version},"
-            " and only then end the hold with peerupgrade release"
+            f" and only then end the hold with {release_command(order)}"
         )
     if is_lowered:
         result = f"nothing was changed: the cluster has gone back to {version} already"
@@ -178,7 +180,7 @@ def _result(order: GoingBack, *, convert_back: bool, has_waited: bool) -> str:
     if converts:
         return f"{result}. Deploy {version} only after the conversion; see peerupgrade data show"
     if is_lowered and order.holds:
-        return f"{result}. Once {version} is deployed, end the hold with peerupgrade release"
+        return f"{result}. Once {version} is deployed, end the hold with {release_command(order)}"
     return result
 
 

@@ -5,11 +5,17 @@ from __future__ import annotations
 from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
+from peerupgrade.api.assessed import assessment_of
 from peerupgrade.api.client import Client
 from peerupgrade.api.outcome import stuck_conversion
+from peerupgrade.api.structs.status import ClusterRecord
+from peerupgrade.base.wording.quoting import shell_word
+from peerupgrade.cli.change import open_jobs
 from peerupgrade.cli.options.target import ChosenNode
+from peerupgrade.cli.terminal.descriptions import concern_lines
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.cli.waiting import NodeWait
+from peerupgrade.core.model.holds import HoldCause
 from peerupgrade.core.raising.acting import DecisionKind
 
 if TYPE_CHECKING:
@@ -21,6 +27,27 @@ _PROGRESS_S = 2.0
 def stand_in_master(chosen: ChosenNode) -> Node | None:
     """Return a master to run in this command, if it asks the store and no node could decide."""
     return chosen.visitor.temporary_master() if chosen.visitor is not None else None
+
+
+def release_command(cluster: ClusterRecord) -> str:
+    """Return the command that ends the hold of a downgrade, whoever runs it."""
+    owner = cluster.downgrade.by if cluster.downgrade is not None else ""
+    owner = next((one.by for one in cluster.holds if one.cause == HoldCause.DOWNGRADE), owner)
+    return f"peerupgrade release --owner {shell_word(owner)}" if owner else "peerupgrade release"
+
+
+async def lowering_failure(
+    wait: NodeWait, version: str, *, waits: bool, master: Node | None
+) -> str:
+    """Follow an order that installs nothing; return why its release must not be deployed, or "".
+
+    With `waits`, that includes the switch of the members, the conversion and the newer jobs.
+    """
+    try:
+        failure = await wait_for_lowering(wait, version, until_it_serves=waits, master=master)
+        return failure or (await open_jobs.wait_failure(wait, version) if waits else "")
+    except TimeoutError:
+        return f"the time of --timeout is over; do not deploy {version} yet, see peerupgrade why"
 
 
 async def wait_for_lowering(
@@ -53,8 +80,15 @@ async def wait_for_lowering(
             return ""
         if stuck := stuck_conversion(upgrade):
             return f"{plain(stuck.evidence)}. To do: {plain(stuck.remedy)}"
-        for blocker in upgrade.blockers[:1]:
-            wait.report(plain(blocker.evidence), every_s=_PROGRESS_S)
+        # The hold of the downgrade concerns no node or collection, and does not delay it.
+        awaited = [
+            one for one in assessment_of(upgrade).blockers if one.subjects or one.in_progress
+        ]
+        for first in awaited[:1]:
+            if first.in_progress:
+                wait.report(plain(first.evidence), every_s=_PROGRESS_S)
+            else:  # its remedy is told once, although its evidence changes with every second
+                wait.report(" ".join(concern_lines(first)), key=first.remedy, every_s=_PROGRESS_S)
         return None
 
     async with master or nullcontext():

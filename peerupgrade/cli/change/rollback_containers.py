@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.cli.change import open_jobs
-from peerupgrade.cli.change.lowering import stand_in_master, wait_for_lowering
+from peerupgrade.cli.change.lowering import lowering_failure, release_command, stand_in_master
 from peerupgrade.cli.change.upgrade import Control
 from peerupgrade.cli.options.target import ChosenNode
 from peerupgrade.cli.terminal.assessment import print_problems
@@ -29,14 +29,7 @@ def preview_lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
 async def follow(node: ChosenNode, control: Control, version: str) -> int:
     """Wait for a downgrade that was requested, say what is left to do, and return the exit code."""
     wait, master = NodeWait(control, node.client, control.timeout), stand_in_master(node)
-    try:
-        failure = await wait_for_lowering(
-            wait, version, until_it_serves=control.waits, master=master
-        )
-        if control.waits and not failure:
-            failure = await open_jobs.wait_failure(wait, version)
-    except TimeoutError:
-        failure = f"the time of --timeout is over; do not deploy {version} yet, see peerupgrade why"
+    failure = await lowering_failure(wait, version, waits=control.waits, master=master)
     client = wait.client
     messages = [failure] if failure else await _next_steps(client, version)
     for message in messages:
@@ -72,6 +65,6 @@ async def _next_steps(client: Client, version: str) -> list[str]:
         deploy = "no member has a newer release"
     hold = (
         "a hold remains, so that the newer behaviour does not return; once the faulty code runs"
-        " nowhere, end it with peerupgrade release"
+        f" nowhere, end it with {release_command(cluster)}"
     )
     return [state, *open_jobs.warnings_in(plan), deploy, *([hold] if cluster.holds else [])]

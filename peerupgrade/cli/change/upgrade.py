@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import timedelta
 from functools import partial
 from typing import Annotated
 
@@ -24,7 +23,7 @@ from peerupgrade.cli.change.rollout_screen import print_rollout
 from peerupgrade.cli.change.until_active import wait_until_active
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
-from peerupgrade.cli.options.duration import DURATION
+from peerupgrade.cli.options.duration import Timeout
 from peerupgrade.cli.options.strategy import (
     AS_IT_IS,
     UNCHANGED,
@@ -62,9 +61,6 @@ from peerupgrade.errors import (
 )
 
 _Wait = Annotated[bool, flag("Wait for completion. Ctrl-C stops waiting, not the rollout.")]
-_Timeout = Annotated[
-    timedelta | None, DURATION, option("Wait, but at most this long, for example 30m.")
-]
 _ON_REPETITION = (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO, Rule.EPHEMERAL)
 _NOTHING_TO_END = (Rule.NOTHING_TO_ABORT, Rule.NOTHING_TO_ROLL_BACK)
 _Now = Annotated[bool, flag("End the running step immediately instead of waiting for it.")]
@@ -147,7 +143,7 @@ class Control(Target):
 
     reason: NotedReason = ""
     wait: _Wait = False
-    timeout: _Timeout = None
+    timeout: Timeout = None
     by: By = None
 
     @property
@@ -410,7 +406,7 @@ async def status(
         str | None,
         option("Wait until this change or version is active on all nodes.", metavar="CHANGE"),
     ] = None,
-    timeout: _Timeout = None,
+    timeout: Timeout = None,
     target: Target = DEFAULT,
 ) -> int:
     """Show the progress of the rollout and the current step of each node.

@@ -5,14 +5,15 @@ A run looks at each cluster in turn. It passes over those that have the version,
 rollout that is under way, and starts one where it is missing. So it can be interrupted and
 repeated.
 
-A cluster is begun only while all earlier ones are ready, by the verdict that `status` shows.
+A cluster is begun only while all earlier ones are ready, by the verdict that `status` shows,
+and still have the release. A probe may miss what an operator has seen, so a fleet neither passes a
+release on nor brings it back once somebody has taken it out of a cluster.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from typing import Any
 
 from msgspec import Struct, field
@@ -22,6 +23,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.outcome import Goal, goal_of, identified, outcome_of, outcome_of_migrations
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.base.wording.quoting import shell_word
+from peerupgrade.base.wording.sentences import with_detail
 from peerupgrade.cli.fleet.clusters import (
     ClusterState,
     Fleet,
@@ -54,8 +56,7 @@ async def roll_fleet(fleet: Fleet, order: Order) -> None:
         RefusedError: A cluster refuses the upgrade, or needs an operator.
         PeerUpgradeError: A cluster does not answer, or its settings are wrong.
     """
-    for cluster in fleet.clusters:
-        await _check_gives_verdicts(cluster)
+    await _check_clusters(fleet)
     earlier: list[_Watch] = []
     for cluster in fleet.clusters:
         if earlier and await _needs_version(cluster, order.version):
@@ -64,18 +65,35 @@ async def roll_fleet(fleet: Fleet, order: Order) -> None:
         if goal is not None:
             print_message(f"{cluster.name}: is being upgraded to {order.version}")
         await _until_complete(watch, goal)
+        # It may have been rolled back between the end of its rollout and that of its upgrade.
+        if await _needs_version(cluster, order.version):
+            raise _release_has_left(cluster, order.version)
         print_message(f"{cluster.name}: has {order.version}")
         earlier.append(watch)
 
 
-async def _check_gives_verdicts(cluster: FleetCluster) -> None:
-    """Refuse, before anything has changed, a cluster for which the fleet would get no verdict."""
-    try:
-        with suppress(UnavailableError):  # it may be back when its turn comes
-            await cluster.ask(read_upgrade)
-    except NotFoundError as error:
-        message = f"nothing was changed, because in {cluster.name}, {error.message}"
-        raise ConfigError(message, hint=error.hint) from error
+async def _check_clusters(fleet: Fleet) -> None:
+    """Refuse, before anything has changed, a cluster without a verdict, or one with two entries."""
+
+    async def identify(client: Client) -> tuple[str, str]:
+        await read_upgrade(client)
+        known = await client.cluster()
+        return known.generation, known.store_identity
+
+    names: dict[tuple[str, str], str] = {}
+    for cluster in fleet.clusters:
+        try:
+            identity = await cluster.ask(identify)
+        except UnavailableError:  # it may be back when its turn comes
+            continue
+        except NotFoundError as error:
+            message = f"nothing was changed, because in {cluster.name}, {error.message}"
+            raise ConfigError(message, hint=error.hint) from error
+        if all(identity) and (first := names.setdefault(identity, cluster.name)) != cluster.name:
+            raise ConfigError(
+                f"nothing was changed, because {first} and {cluster.name} are the same cluster",
+                hint="correct their `servers`",
+            )
 
 
 async def _needs_version(cluster: FleetCluster, version: str) -> bool:
@@ -88,6 +106,29 @@ async def _needs_version(cluster: FleetCluster, version: str) -> bool:
     return bool(plan.order)
 
 
+async def _check_not_rejected(client: Client, cluster: FleetCluster, version: str) -> None:
+    plan = await client.plan_upgrade(version=version, sample=1)
+    if plan.is_rejected and plan.order:
+        again = f"peerupgrade upgrade start {shell_word(version)} --wait {_server_option(cluster)}"
+        raise RefusedError(
+            f"{version} was aborted or rolled back there",
+            rule=Rule.ABORTED,
+            hint=f"to try it there again, run {again}; then repeat this command",
+        )
+
+
+def _release_has_left(cluster: FleetCluster, version: str | None) -> RefusedError:
+    return RefusedError(
+        f"{cluster.name} has left {version} since its upgrade, so no further cluster gets it",
+        rule=Rule.ABORTED,
+        hint=f"see peerupgrade history --deploys {_server_option(cluster)}",
+    )
+
+
+def _server_option(cluster: FleetCluster) -> str:
+    return f"--server {shell_word(without_credentials(cluster.servers[0]))}"
+
+
 async def _begin(cluster: FleetCluster, order: Order) -> Goal | None:
     """Start or join a cluster's rollout, and return it; None if all nodes have the version."""
 
@@ -95,6 +136,7 @@ async def _begin(cluster: FleetCluster, order: Order) -> Goal | None:
         upgrade = await client.upgrade()
         running = upgrade.rollout if upgrade.live is not False else None
         if running is None or running.version != order.version:
+            await _check_not_rejected(client, cluster, order.version)
             upgrade = await client.start_upgrade(
                 version=order.version,
                 by=order.by,
@@ -118,6 +160,7 @@ class _Watch:
 
     Attributes:
         upgrade: The response of the latest look.
+        completed: The cluster's state when its upgrade was complete; None until then.
         broken_at_ms: When something was last seen to be broken, by the cluster's clock.
     """
 
@@ -125,6 +168,7 @@ class _Watch:
         self._cluster, self.wait = cluster, Wait()
         self._blocked_since_s: float | None = None
         self.upgrade, self.broken_at_ms = Upgrade(live=False), 0
+        self.completed: ClusterState | None = None
 
     async def look(self) -> ClusterState:
         """Return the cluster's state, and print it if it is new, unless the cluster is ready.
@@ -140,6 +184,10 @@ class _Watch:
             self.report(
                 verdict.brief if is_routine else state.note, key=(state.state, verdict.brief)
             )
+        if (then := self.completed) is not None and state.state != "unreachable":
+            has_other_release = state.members.keys() - then.members.keys()
+            if state.acting != then.acting or has_other_release:
+                raise _release_has_left(self._cluster, then.acting)
         if state.verdict.is_broken:
             self.broken_at_ms = state.now_ms or 0
         # A running rollout may be the very repair, and pauses by itself if it fails.
@@ -159,10 +207,10 @@ class _Watch:
 
     def needs_operator(self, why: str) -> RefusedError:
         """Return the error with which the fleet stops at this cluster."""
-        name, server = self._cluster.name, without_credentials(self._cluster.servers[0])
+        name, server = self._cluster.name, _server_option(self._cluster)
         return RefusedError(
             f"{name} needs an operator: {why}",
-            hint=f"see peerupgrade why --server {shell_word(server)}; then repeat this command."
+            hint=f"see peerupgrade why {server}; then repeat this command."
             f" To go on without {name}, add --skip {shell_word(name)}",
         )
 
@@ -170,7 +218,7 @@ class _Watch:
 async def _until_complete(watch: _Watch, goal: Goal | None) -> None:
     """Wait until a cluster is ready, and fail unless the rollout of `goal`, if any, is done."""
 
-    async def look() -> bool | None:
+    async def look() -> ClusterState | None:
         nonlocal goal
         state, upgrade = await watch.look(), watch.upgrade
         if goal is not None:
@@ -178,13 +226,16 @@ async def _until_complete(watch: _Watch, goal: Goal | None) -> None:
             if (outcome := outcome_of(goal, upgrade)) is None:
                 return None
             if outcome.failure:
-                raise watch.needs_operator(f"{outcome.failure}, and it acts at {state.acting}")
+                last = upgrade.last_rollout
+                cause = last.cause if last is not None and last.id == goal.rollout_id else ""
+                why = with_detail(f"{outcome.failure}, and it acts at {state.acting}", cause)
+                raise watch.needs_operator(why)
             goal = None  # another rollout may follow before the cluster is ready
         migrated = outcome_of_migrations(upgrade)
-        return True if state.state == "ready" and migrated and not migrated.failure else None
+        return state if state.state == "ready" and migrated and not migrated.failure else None
 
     has_rolled_out = goal is not None
-    await watch.wait.until(look)
+    watch.completed = await watch.wait.until(look)
     for finding in watch.upgrade.unchecked if has_rolled_out else ():
         watch.report(f"{finding.subject}: {finding.text}; {finding.hint}")
 

@@ -6,10 +6,11 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import timedelta
-from typing import Any
+from typing import Annotated, Any, TypeAlias
 
 from cyclopts import Parameter, Token
 
+from peerupgrade.cli.options.common import option
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError
 
@@ -48,3 +49,7 @@ def to_duration(_: Any, tokens: Sequence[Token]) -> timedelta:
 
 
 DURATION = Parameter(converter=to_duration, metavar="DURATION")
+
+Timeout: TypeAlias = Annotated[
+    timedelta | None, DURATION, option("Wait, but at most this long, for example 30m.")
+]

@@ -76,6 +76,7 @@ class Plan(Struct, frozen=True):
         warnings: Warnings about missing safeguards, such as health checks, or too few serving
             nodes.
         ok: Whether the upgrade would get through without an operator.
+        is_rejected: Whether the release was aborted or rolled back before.
     """
 
     version: Version
@@ -99,6 +100,7 @@ class Plan(Struct, frozen=True):
     blockers: tuple[Blocker, ...]
     warnings: tuple[str, ...]
     ok: bool
+    is_rejected: bool = False
 
 
 def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
@@ -153,6 +155,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     ]
     holds = sorted(holds_of(record) if record else (), key=is_of_abort)  # that of an abort may end
     upgraded = () if is_rollback else [node.member for node in order]
+    rejected = rejection_warnings(record, version)
     return Plan(
         version=version,
         lowest=lowest,
@@ -174,6 +177,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
         current_blockers=tuple(request.current_blockers),
         blockers=found,
         ok=ok,
+        is_rejected=bool(rejected),
         warnings=(
             *filter(None, [failed_totals(snapshot, names_where(snapshot, fails_requests))]),
             *condition_warnings(nodes),
@@ -181,6 +185,6 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
             *capacity.capacity_warnings(nodes, groups, budget),
             *monitoring_warnings(snapshot, upgraded, strategy, version),
             *platform_warnings(left_alone if order else (), version),
-            *rejection_warnings(record, version),
+            *rejected,
         ),
     )
