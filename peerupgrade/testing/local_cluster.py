@@ -17,6 +17,7 @@ from peerupgrade.adapters.memory import (
 )
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.core.messages.requests import ReleaseHold
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.errors import ConfigError, RefusedError
 from peerupgrade.runtime.driving.disk_writer import DirectWriter
@@ -182,9 +183,10 @@ class Cluster:
             raise RefusedError(f"the master has refused the downgrade to {version}")
 
     async def release_hold(self) -> None:
-        """Let the acting version rise again after a downgrade."""
+        """End all holds, such as that of a downgrade, so that the acting version may rise."""
         (node, *_) = self.nodes.values()
-        await node.operations.submit(ReleaseHold(_OPERATOR))
+        for hold in holds_of(self.store.state.record):
+            await node.operations.submit(ReleaseHold(_OPERATOR, owner=hold.by))
 
     # --- the world around them --------------------------------------------------------------------
 

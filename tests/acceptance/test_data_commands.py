@@ -132,8 +132,8 @@ async def test_a_wait_fails_if_the_conversion_is_aborted(walk):
     await with_notes(walk)
     await upgrade(walk, register_2)
     await walk.command("data", "pause")
-    waiting = asyncio.create_task(run(walk, "downgrade start 1.0 --convert-back --wait"))
-    await walk.blocked("converting", "notes", "to return to 2.0: peerupgrade release")
+    waiting = asyncio.create_task(run(walk, "downgrade start 1.0 --convert-back --wait --by ann"))
+    await walk.blocked("converting", "notes", "to return to 2.0: peerupgrade release --owner ann")
     await walk.nodes["a"].operations.submit(ReleaseHold("ann"))
     code, said = await waiting
     assert (code, "the cluster acts at 2.0 again" in said) == (ExitCode.NOT_SETTLED, True)

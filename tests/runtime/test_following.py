@@ -64,7 +64,7 @@ async def test_a_watched_store_is_read_once_and_still_every_change_is_seen(tmp_p
                 await shows(lambda found: str(found.members["a"].installed) == "2.0")
                 for reason in ("closing", "lunch", "audit"):
                     await nodes[0].operations.submit(SetHold("ann", reason))
-                    await shows(lambda found, why=reason: why in str(found.record.hold))
+                    await shows(lambda found, why=reason: why in str(found.record.hold_list))
                 # What happened before the subscription may cost a second read, later changes none.
                 assert len(reads) <= begun + 1
                 await nodes[0].stop()  # the next master reads the store, too

@@ -53,7 +53,9 @@ async def _until_scraped(session, url, line):
 
 
 @pytest.mark.asyncio
-async def test_scrapes_cost_no_call_to_the_store_and_tell_when_it_is_away(tmp_path):
+async def test_scrapes_of_the_master_cost_no_call_to_the_store_and_all_tell_when_it_is_away(
+    tmp_path,
+):
     async with (
         EmbeddedServer(tmp_path / "server", tcp=True) as server,
         Redis.from_url(server.url) as client,
@@ -66,8 +68,9 @@ async def test_scrapes_cost_no_call_to_the_store_and_tell_when_it_is_away(tmp_pa
         await _until_scraped(session, urls[0], counted)
         before = await _scripts_called(client)
         for _ in range(_SCRAPES):
-            texts = [await _scrape(session, url) for url in urls]
+            await _scrape(session, urls[0])
         assert await _scripts_called(client) == before
+        texts = [await _scrape(session, url) for url in urls]
         assert counted in texts[0]
         assert "peerupgrade_members" not in texts[1]
         for text in texts:

@@ -151,7 +151,7 @@ def test_afterwards_the_advice_is_to_deploy_before_the_hold_ends():
     assert "deploy 1.0 or a corrected release, then: peerupgrade release" in hold.remedy
     story.deploy(0)
     story.world.run_for(10.0)
-    assert [one.remedy for one in why(story)] == ["peerupgrade release"]
+    assert [one.remedy for one in why(story)] == ["peerupgrade release --owner ann"]
 
 
 def test_a_platform_that_has_rolled_back_too_early_is_told_the_way():
