@@ -65,7 +65,7 @@ async def wait_for_lowering(
         if cluster.live is False or cluster.verified is False or cluster.downgrade is not None:
             wait.report("waiting for the master's decision", every_s=_PROGRESS_S)
             return None
-        return "" if cluster.acting == version else await _refusal(client)
+        return "" if cluster.acting == version else await _why_not_lowered(client, cluster)
 
     async def may_serve(client: Client) -> str | None:
         upgrade = await client.upgrade()
@@ -73,9 +73,7 @@ async def wait_for_lowering(
         if cluster.live is False or cluster.verified is False:
             return None
         if cluster.acting != version:
-            return (
-                f"the downgrade was aborted, and the cluster acts at {plain(cluster.acting)} again"
-            )
+            return _aborted(cluster)
         if not (cluster.converting_back_from or cluster.settled is False):
             return ""
         if stuck := stuck_conversion(upgrade):
@@ -98,9 +96,17 @@ async def wait_for_lowering(
         return await wait.asking(may_serve)
 
 
-async def _refusal(client: Client) -> str:
-    """Say why the master has refused a downgrade, as recorded in the cluster's history."""
+def _aborted(cluster: ClusterRecord) -> str:
+    return f"the downgrade was aborted, and the cluster acts at {plain(cluster.acting)} again"
+
+
+async def _why_not_lowered(client: Client, cluster: ClusterRecord) -> str:
+    """Tell from the history whether the master has refused a downgrade, or it is over already."""
     received, entries = client.received, (await client.history()).entries
     client.received = received  # --json prints it
-    refusals = (entry.inputs for entry in entries if entry.kind == DecisionKind.DOWNGRADE_REFUSED)
-    return f"the master refused the downgrade: {next(refusals, '') or 'see peerupgrade history'}"
+    kinds = DecisionKind.DOWNGRADE_REFUSED, DecisionKind.LOWERED
+    latest = next((entry for entry in entries if entry.kind in kinds), None)
+    if latest is not None and latest.kind == DecisionKind.LOWERED:
+        return _aborted(cluster)
+    why = latest.inputs if latest is not None else ""
+    return f"the master refused the downgrade: {why or 'see peerupgrade history'}"
