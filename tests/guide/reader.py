@@ -126,8 +126,9 @@ class Reader:
                 self._expect(command, expected)
 
     def _adapted(self, text):
-        for port, free in self._ports.items():
-            text = re.sub(rf"(?<=\D){port}(?=\d?\D)", free, text)
+        # All in one pass, because a free port such as 63801 begins like one of the guide's.
+        ports = rf"(?<=\D)(?:{'|'.join(self._ports)})(?=\d?\D)"
+        text = re.sub(ports, lambda found: self._ports[found[0]], text)
         for long, short in _SHORTER.items():
             text = re.sub(long, short, text)
         return text
