@@ -48,8 +48,8 @@ def test_a_store_that_is_down_is_no_mistake(check, tmp_path):
         ('run = "true"\nrun_listen = ["192.0.2.1:8000"]', "cannot listen on 192.0.2.1:8000"),
         ('run_listen = ["127.0.0.1:8000"]', "run_listen is given without run"),
         ('verify_command = "./bad {version}"', "needs ./bad, which is missing or not executable"),
-        ('[label_commands]\nload = "./bad"', "label_commands.load './bad' needs ./bad"),
-        ('[[checks]]\nname = "c"\ncommand = "./bad"\nat_most = 1', "the check c './bad' needs"),
+        ('[label_commands]\nload = "./bad"', "label_commands.load needs ./bad"),
+        ('[[checks]]\nname = "c"\ncommand = "./bad"\nat_most = 1', "the check c needs"),
     ],
 )
 def test_everything_that_the_settings_name_is_built(check, run, tmp_path, text, wrong):

@@ -50,7 +50,7 @@ def test_similar_arguments_are_no_version_options(command):
 def test_an_unknown_placeholder_is_refused():
     with pytest.raises(ConfigError, match=r"\{versoin\}: did you mean \{version\}\?"):
         check_placeholders("run", "app {versoin}", "version")
-    with pytest.raises(ConfigError, match=r"\{port\}: the only placeholder is \{version\}"):
+    with pytest.raises(ConfigError, match=r"in braces: the only placeholder is \{version\}"):
         check_placeholders("run", "app {port}", "version")
     check_placeholders("run", "sh -c 'app {version} ${HOME}'", "version")
 

@@ -184,7 +184,7 @@ async def test_a_process_that_cannot_be_ended_is_named(monkeypatch):
     )
     monkeypatch.setattr(module, "_KILL_S", 0.1)
     monkeypatch.setattr(psutil.Process, "kill", lambda _: None)
-    words = rf"these processes cannot be ended: {process.pid} \(sleep 600\)"
+    words = rf"these processes cannot be ended: {process.pid} \(sleep\)"
     with pytest.raises(ConfigError, match=words):
         await Descendants("stays").end()
     process.terminate()

@@ -110,7 +110,7 @@ def prepare(settings, *steps, own=None):
 
 def test_no_node_is_drained_for_a_command_that_cannot_run(script):
     settings = AgentSettings(install_command="./script {version}")
-    with pytest.raises(ConfigError, match=r"install_command .* needs ./script, which is missing"):
+    with pytest.raises(ConfigError, match=r"install_command needs ./script, which is missing"):
         prepare(settings, "install")
     assert prepare(settings, "install", own=lambda _: script(b"exit") or "got it") == "got it"
 

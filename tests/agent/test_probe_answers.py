@@ -248,12 +248,6 @@ async def test_no_query_and_no_user_is_shown(setting, page):
     assert "hush" not in repr(await probed(**settings))  # now that nothing listens
 
 
-@pytest.mark.parametrize("url", ["http://127.0.0.1/?hush", "127.0.0.1:1/?k=hush"])
-async def test_the_query_in_a_command_is_not_shown(url):
-    error, _ = await probed(health_command=f"false '{url}'")
-    assert "/?***'" in error
-
-
 async def test_the_query_of_a_refused_url_is_not_shown():
     with pytest.raises(ConfigError, match=r"health_url is 'localhost:1/\?\*\*\*'"):
         AgentSettings(health_url="localhost:1/?k=hush")

@@ -89,7 +89,7 @@ async def test_a_probe_and_a_step_may_print_any_amount():
 
 @pytest.mark.asyncio
 async def test_an_endless_answer_of_a_command_is_refused_by_name():
-    with pytest.raises(ConfigError, match="version_command 'yes' printed more than 1,048,576"):
+    with pytest.raises(ConfigError, match="version_command printed more than 1,048,576"):
         await ask_program("version_command", "yes", timeout_s=30, answer="the version")
 
 

@@ -26,8 +26,8 @@ from aiohttp.test_utils import RawTestServer
 
 import peerupgrade
 from peerupgrade import cli
-from peerupgrade.agent.commands import command_output, command_runs, missing_programs
-from peerupgrade.agent.config import command_line, settings
+from peerupgrade.agent.commands import command_output, missing_programs
+from peerupgrade.agent.config import settings
 from peerupgrade.agent.notifying import notification_senders
 from peerupgrade.agent.output import output_log, program_output
 from peerupgrade.agent.probes import health_probes
@@ -102,29 +102,10 @@ async def the_output_of_a_command():
         return output.tail()
 
 
-@case(command_runs)
-def a_command_that_answers_on_stderr():
-    command = f"sh -c 'echo 1.0 >&2' --token {SECRET}"
-    asking = command_runs.ask_program("version_command", command, timeout_s=60, answer="a version")
-    return error_of(asyncio.run, asking)
-
-
-@case(missing_programs)
-def a_command_with_a_missing_program():
-    given = settings.AgentSettings(install_command=f"./absent --token {SECRET}")
-    return [error.args for error in missing_programs.missing_programs(given, (), "1.0")]
-
-
 @case(missing_programs)
 def a_program_that_is_not_executable():
     Path(TEXT).touch()
     return missing_programs.find_lack([f"./{TEXT}"])
-
-
-@case(command_line)
-def a_command_that_needs_a_shell():
-    command = f"deploy {TEXT} | tee"
-    return error_of(command_line.split_command, command_line.command_label("run", command), command)
 
 
 @case(settings)

@@ -17,7 +17,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import shlex
 from asyncio.subprocess import STDOUT, Process
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
@@ -28,12 +27,11 @@ from uuid import uuid4
 from peerupgrade.agent.commands.command_output import OUTPUT_BYTES_MAX, CommandOutput
 from peerupgrade.agent.commands.descendants import Descendants, StillRunningError
 from peerupgrade.agent.commands.launch import start_program
-from peerupgrade.agent.config.command_line import command_label, exit_words, split_command
+from peerupgrade.agent.config.command_line import exit_words, split_command
 from peerupgrade.agent.config.working_directory import lost_directory
 from peerupgrade.agent.output.program_message import and_printed
 from peerupgrade.agent.output.program_output import Lines
 from peerupgrade.base.reading import bounded
-from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.errors import ConfigError, DiskError, ProgramError, TimeLimitError
 from peerupgrade.runtime.driving.waiters import finishes_within
 
@@ -85,11 +83,11 @@ async def ask_program(
         TimeLimitError: The command timed out.
         ConfigError: The command line is invalid.
     """
-    where, descendants = command_label(setting, command), Descendants(uuid4().hex)
-    argv = split_command(where, command)
+    descendants = Descendants(uuid4().hex)
+    argv = split_command(setting, command)
     with closing(CommandOutput()) as output, closing(CommandOutput()) as errors:
         process = await start_program(
-            where,
+            setting,
             argv,
             descendants,
             stdout=output.to,
@@ -97,18 +95,17 @@ async def ask_program(
             variables=variables or {},
         )
         status = await _until_end(
-            where, process, descendants, timeout_s, answer=output if answer else None
+            setting, process, descendants, timeout_s, answer=output if answer else None
         )
         text, complaint = output.tail(), errors.tail()
-        Ran(status, complaint or text).check(where)
+        Ran(status, complaint or text).check(setting)
         if answer:
-            output.check_encoding(where)
+            output.check_encoding(setting)
         if answer and not text:
             hint = f"it must print {answer}"
             if complaint:
-                with_errors = masked(shlex.quote(f"{command} 2>&1"))
-                hint += f" on stdout, not stderr; for both, use sh -c {with_errors}"
-            raise ProgramError(f"{where} printed {complaint[:60]!r}", hint=hint)
+                hint += " on stdout, not stderr; for both, use sh -c '... 2>&1' around the command"
+            raise ProgramError(f"{setting} printed {complaint[:60]!r}", hint=hint)
         return text
 
 
@@ -160,13 +157,13 @@ class StepPrograms:
             DiskError: The running command cannot be noted in the state directory.
             ConfigError: The command line is invalid.
         """
-        where, descendants = command_label(setting, command), Descendants(uuid4().hex)
-        argv = split_command(where, command)
+        descendants = Descendants(uuid4().hex)
+        argv = split_command(setting, command)
         await self._end_earlier()
-        with self._recorded(where, descendants.name) as note, closing(CommandOutput()) as output:
+        with self._recorded(setting, descendants.name) as note, closing(CommandOutput()) as output:
             output.outlast_agent()
             process = await start_program(
-                where, argv, descendants, stdout=output.to, stderr=STDOUT, variables=variables
+                setting, argv, descendants, stdout=output.to, stderr=STDOUT, variables=variables
             )
             if leaves_program:
                 try:
@@ -176,7 +173,7 @@ class StepPrograms:
                     raise
             async with _copied(output, setting):
                 ending = _until_end(
-                    where, process, descendants, timeout_s, waits=not leaves_program
+                    setting, process, descendants, timeout_s, waits=not leaves_program
                 )
                 status = await (ending if show is None else _shown(ending, output, show))
             left = [
@@ -186,7 +183,7 @@ class StepPrograms:
                 log.warning(
                     "%s left process %d running, whose output is discarded from now on:"
                     " redirect it, for example with >>/var/log/myapp.log 2>&1",
-                    *(where, left[0]),
+                    *(setting, left[0]),
                 )
             return Ran(status, output.tail())
 

@@ -196,7 +196,7 @@ def _names(processes: Sequence[psutil.Process]) -> str:
 
 def _name(process: psutil.Process) -> str:
     try:
-        return " ".join(process.cmdline())[:60] or process.name()
+        return process.name()  # its arguments may contain secrets
     except psutil.Error:
         return "unknown"
 

@@ -89,7 +89,7 @@ def missing_programs(
         if lack is None and where == "run" and settings.run_listen:
             lack = _lack_of_sockets(argv)
         if lack is not None:
-            yield ConfigError(masked(f"{where} {command!r} needs {lack.what}"), hint=lack.hint)
+            yield ConfigError(f"{where} needs {lack.what}", hint=lack.hint)
 
 
 def with_lookup(look_up: LookUp, prepare: RunStep | None) -> RunStep:
@@ -113,8 +113,9 @@ def find_lack(argv: Sequence[str]) -> Lack | None:
     """Inspect a command's program, interpreter and script; return what is lacking, or None."""
     program = find_program(argv[0])
     if program is None:
+        shown = _shown(argv[0])
         if Path(located(argv[0])).is_file():
-            hint = f"make it executable: chmod +x {argv[0]}"
+            hint = f"make it executable: chmod +x {shown}"
         elif _ASSIGNMENT.match(argv[0]):
             hint = "variables need env before them, as in: env PORT=80 myapp"
         elif os.sep in argv[0]:
@@ -123,7 +124,7 @@ def find_lack(argv: Sequence[str]) -> Lack | None:
             hint = f"only shells know it: use sh -c '{argv[0]} ...'"
         else:
             hint = "install it, or give its whole path: it is not in the PATH of the agent"
-        return Lack(f"{masked(argv[0])}, which is missing or not executable", masked(hint))
+        return Lack(f"{shown}, which is missing or not executable", hint)
     name, arguments = Path(program).name, argv[1:]
     if name == "env" or name in _STARTERS:
         behind = (
@@ -131,6 +132,13 @@ def find_lack(argv: Sequence[str]) -> Lack | None:
         )
         return find_lack(behind) if behind else None
     return _lack_of_file(program) or _lack_of_argument(name, arguments)
+
+
+def _shown(file: str) -> str:
+    """Return the name of a file, cut if it may be a variable or a whole command in quotes."""
+    return masked(
+        file if os.path.lexists(located(file)) else re.sub(r"(?s)([=\s]).*", r"\1...", file)
+    )
 
 
 def _lack_of_sockets(argv: Sequence[str]) -> Lack | None:
@@ -241,7 +249,7 @@ def _lack_of_argument(program: str, arguments: Sequence[str]) -> Lack | None:
     path = located(script)
     if not Path(path).exists():
         on_path = which(script) if is_shell else None
-        return None if on_path else Lack(f"{script}, which is missing", _install(script))
+        return None if on_path else Lack(f"{_shown(script)}, which is missing", _install(script))
     if is_shell and _has_carriage_returns(_beginning(path)):
         return _carriage_returns(script)
     return None

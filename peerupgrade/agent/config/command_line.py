@@ -1,4 +1,7 @@
-"""Splits the commands of settings into arguments; no shell is involved."""
+"""Splits the commands of settings into arguments; no shell is involved.
+
+A command may contain secrets under any name, so messages name its setting and never quote it.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,6 @@ from difflib import get_close_matches
 from itertools import pairwise
 
 from peerupgrade.base.reading.texts import check_visible
-from peerupgrade.base.wording.secrecy import masked, without_queries
 from peerupgrade.errors import ConfigError
 
 UNKNOWN_STATUS = 256  # one more than the highest exit status
@@ -20,13 +22,9 @@ _QUOTED = re.compile(r"'[^']*'|\"(?:\\.|[^\"\\])*\"|\\.", re.DOTALL)
 _NEEDS_SHELL = re.compile(
     r"(?<!\S)(?:\d*[<>]\S*|&&|\|\|?|&|;|~/\S*)(?!\S)|(?<=\S);(?!\S)|\$[\w({]|`"
 )
+_OPERATOR = re.compile(r"\d*[<>]+|[&|]+|.")
 # In place of the hyphen of an option, or of the quote behind `sh -c`. Elsewhere they may be text.
 _TYPOGRAPHIC = re.compile(r"(?<!\S)[–—](?=\w)|(?<= -c )[“”„‘’]")  # noqa: RUF001
-
-
-def command_label(setting: str, command: str) -> str:
-    """Return how messages name a command: by its setting and its text, without secrets."""
-    return masked(f"{setting} {without_queries(command)!r}")
 
 
 def without_quoted(command: str) -> str:
@@ -38,10 +36,10 @@ def split_command(where: str, command: str) -> list[str]:
     """Split a command as a shell would; raise `ConfigError` if it is invalid or needs one."""
     problem = _NEEDS_SHELL.search(without_quoted(command))
     if problem is not None:
-        quoted = masked(shlex.quote(without_queries(command)))
+        operator = _OPERATOR.findall(problem.group())[0]
         raise ConfigError(
-            f"{where} has {problem.group()!r}, but it runs without a shell",
-            hint=f"use sh -c {quoted}, or quote it if it is an argument",
+            f"{where} has {operator!r}, but it runs without a shell",
+            hint="use sh -c '...' around the command, or quote it if it is an argument",
         )
     problem = _TYPOGRAPHIC.search(without_quoted(command))
     if problem is not None:
@@ -69,7 +67,7 @@ def with_version(setting: str, command: str, version: str) -> str:
     if "{version}" not in command:
         return command
     # Mark the places before the split, which would turn an escaped \{version\} into one, too.
-    words = split_command(command_label(setting, command), command.replace("{version}", _MARK))
+    words = split_command(setting, command.replace("{version}", _MARK))
     return shlex.join(word.replace(_MARK, version) for word in words)
 
 
@@ -82,10 +80,16 @@ def check_placeholders(where: str, command: str, *known: str, others: bool = Fal
     for name in _PLACEHOLDER.findall(command):
         if name not in known:
             close = get_close_matches(name, known, n=1)
-            if others and not close:
-                continue
-            hint = f"did you mean {{{close[0]}}}?" if close else "the only placeholder is {version}"
-            raise ConfigError(f"{where} has the unknown placeholder {{{name}}}", hint=hint)
+            if close:
+                raise ConfigError(
+                    f"{where} has the unknown placeholder {{{name}}}",
+                    hint=f"did you mean {{{close[0]}}}?",
+                )
+            if not others:  # the braces may be part of a password
+                raise ConfigError(
+                    f"{where} has an unknown placeholder in braces",
+                    hint="the only placeholder is {version}",
+                )
 
 
 def exit_words(status: int, ended: str = "exited") -> str:

@@ -64,8 +64,7 @@ DECLARED = {
 _HARMLESS = frozenset(
     name
     for name, declared in DECLARED.items()
-    if not (declared.secret or declared.hidden or name == "run")
-    and not name.endswith(("_command", "_commands", "_file"))
+    if not (declared.secret or declared.hidden or name.endswith("_file"))
 )
 _VERSION_SOURCES = ("installed", "installed_command", "installed_package")
 _PASSWORD = re.compile(r"://[^/@]*:[^/@]+@")
@@ -273,7 +272,7 @@ def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
         if _has_items(name):
             given = tuple(item for word in value for item in items_of(declared, option, word))
         if get_origin(declared.plain) is Mapping:
-            given = pairs(given, option)
+            given = pairs(given, option, hidden=declared.hidden)
         values[name] = checked(declared, given, option)
     return values
 

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct
 
-from peerupgrade.agent.config.command_line import command_label, split_command
+from peerupgrade.agent.config.command_line import split_command
 from peerupgrade.base.reading.declarations import (
     PATH,
     Count,
@@ -32,6 +32,7 @@ NOTIFICATIONS = "Notifications"
 HEADER_PREFIX = "header:"  # in `version_field`
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _SECRET_CHARS_MIN = 8
+_ASSIGNMENT = re.compile(r"""(?<![\w-])[A-Z_][A-Z\d_]*=("[^"]*"|'[^']*'|[^\s"';]+)""")
 
 _Url: TypeAlias = Annotated[
     str, Meta(pattern="^(https?://.+)?$", examples=["http://HOST:PORT/PATH"])
@@ -427,7 +428,7 @@ class AgentSettings:
         for where, url in self._urls():
             _check_url(where, url)
         for where, command in self.commands():
-            split_command(command_label(where, command), command)
+            split_command(where, command)
         self._check_probes()
 
     def _check_probes(self) -> None:
@@ -455,18 +456,18 @@ class AgentSettings:
             )
 
     def probe_secrets(self) -> Iterator[str]:
-        """Yield the secrets that probes send, which the program may repeat in its log or answers.
+        """Yield the secrets in probes and commands, which a program may repeat in its output.
+
+        For example, bash prints a command with its variables if a signal has killed it.
 
         Host names, schemes and short values are left out, because masking "https" or "1" in every
         text would make messages unreadable.
         """
-        commands = (
-            self.health_command,
-            self.version_command,
-            *(one.command for one in self.checks),
-        )
-        for text in (*(url for _, url in self._urls()), *commands):
+        for _, text in (*self._urls(), *self.commands()):
             yield from queries_in(text)
+            for assignment in _ASSIGNMENT.finditer(text):
+                if len(assignment[1]) >= _SECRET_CHARS_MIN:
+                    yield assignment[0]
         for name, value in self.probe_headers.items():
             if name.lower() != "host" and not name.lower().startswith("x-forwarded-"):
                 texts = (value, value.rpartition(" ")[2])  # also the token after "Bearer"
@@ -479,11 +480,12 @@ class AgentSettings:
 
     def commands(self) -> Iterator[tuple[str, str]]:
         """Yield every configured command with the name of its setting, for early checks."""
-        for name in DECLARED:
-            value = getattr(self, name)
-            if (name == "run" or name.endswith("_command")) and value:
+        for name, declared in DECLARED.items():
+            if not declared.is_command or not (value := getattr(self, name)):
+                continue
+            if isinstance(value, str):
                 yield name, value
-            elif name.endswith("_commands"):
+            else:
                 yield from ((f"{name}.{key}", command) for key, command in value.items())
         yield from (
             (f"the check {check.name}", check.command) for check in self.checks if check.command

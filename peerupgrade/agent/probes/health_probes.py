@@ -14,7 +14,6 @@ import msgspec
 
 from peerupgrade.adapters.listening import tcp_listeners
 from peerupgrade.agent.commands.command_runs import ask_program
-from peerupgrade.agent.config.command_line import command_label
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.probes.http_requests import Answer, Chain, NoAnswerError, Request, port_of
 from peerupgrade.agent.probes.version_answers import (
@@ -250,7 +249,7 @@ async def _version_by_command(settings: AgentSettings, received: Received | None
     if version := version_in(text, field):
         return version
     received.text = f"{quoted(text)}, without a version"
-    raise no_version(command_label("version_command", command), text, field, None)
+    raise no_version("version_command", text, field, None)
 
 
 async def version_by(
@@ -263,7 +262,7 @@ async def version_by(
     if version := version_in(text):
         return version
     raise ConfigError(
-        f"{command_label(setting, command)} returned {quoted(text)} instead of a version",
+        f"{setting} returned {quoted(text)} instead of a version",
         hint='return the version alone, or JSON such as {"version": "2.0"}',
     )
 
@@ -292,7 +291,7 @@ async def _ask(
         async with answering_within(timeout_s):
             return await ask_program(setting, command, timeout_s=timeout_s, answer=answer)
     except ProgramError as error:
-        received.text = error.message.replace(command_label(setting, command), "the command")
+        received.text = error.message.replace(setting, "the command", 1)
         raise
 
 

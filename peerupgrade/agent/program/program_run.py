@@ -19,7 +19,6 @@ from peerupgrade.agent.commands.descendants import Descendants
 from peerupgrade.agent.commands.launch import start_program
 from peerupgrade.agent.config.command_line import (
     check_placeholders,
-    command_label,
     exit_words,
     split_command,
 )
@@ -161,9 +160,8 @@ class ProgramStarter:
     """
 
     def __init__(self, settings: AgentSettings, node: Path) -> None:
-        where = command_label("run", settings.run)
-        self._argv = split_command(where, settings.run)
-        check_placeholders(where, settings.run, "version")
+        self._argv = split_command("run", settings.run)
+        check_placeholders("run", settings.run, "version")
         self.command = sha256(settings.run.encode()).hexdigest()
         self.settings = settings
         self.stop_signal = signal.Signals[settings.run_stop_signal]
@@ -174,8 +172,8 @@ class ProgramStarter:
         warn_of_late_probes(settings)
 
     def where(self, version: str) -> str:
-        """Return how messages name the program: by the command that starts the given version."""
-        return command_label("the program", self.settings.run.replace(_VERSION, version))
+        """Return how messages name the program: by its release, and never by its command."""
+        return f"the program of release {version}"
 
     def adopt(self, found: RunningProgram) -> ProgramRun:
         """Take responsibility for a running program that an earlier agent has started."""
@@ -212,7 +210,7 @@ class ProgramStarter:
         output, where = ProgramOutput(), self.where(versions[0])
         try:
             process = await start_program(
-                where,
+                f"{where} (the setting run)",
                 [word.replace(_VERSION, versions[0]) for word in self._argv],
                 unused[0],
                 stdout=output.to,

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
-from peerupgrade.agent.config.command_line import command_label
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
@@ -27,7 +26,7 @@ class ActingCommand:
             variables={"PEERUPGRADE_ACTING": version, "PEERUPGRADE_PREVIOUS": previous or ""},
             leaves_program=True,
         )
-        ran.check(command_label("on_acting_command", self._command))
+        ran.check("on_acting_command")
         self._has_run = True
 
     def before(self, step: RunStep, acting: Callable[[], str | None]) -> RunStep:

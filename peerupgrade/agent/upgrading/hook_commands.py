@@ -18,7 +18,7 @@ import asyncio
 from contextlib import suppress
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
-from peerupgrade.agent.config.command_line import check_placeholders, command_label, with_version
+from peerupgrade.agent.config.command_line import check_placeholders, with_version
 from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.model.hooks import NO_CHECKPOINT, REVERSIBLE, HookPhase
 from peerupgrade.errors import UnavailableError
@@ -40,7 +40,7 @@ class HookCommand:
         self._command = command
         self._pause_s = 0.0
         self._version = ""  # of the last attempt
-        check_placeholders(command_label(self._setting, command), command, "version", others=True)
+        check_placeholders(self._setting, command, "version", others=True)
 
     async def __call__(self, progress: HookRecorder, previous: str) -> None:
         """Run the command for the rise of the acting version from `previous` to that of the hook.

@@ -6,7 +6,7 @@ import logging
 from functools import partial
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
-from peerupgrade.agent.config.command_line import check_placeholders, command_label, with_version
+from peerupgrade.agent.config.command_line import check_placeholders, with_version
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.steps import STEPS, TurnSteps
 from peerupgrade.agent.upgrading.tasks import has_task
@@ -34,8 +34,7 @@ def step_commands(settings: AgentSettings) -> TurnSteps:
     for setting in (*(f"{step}_command" for step in STEPS), "is_done_command"):
         command: str = getattr(settings, setting)
         if command:
-            where = command_label(setting, command)
-            check_placeholders(where, command, "version", others=True)
+            check_placeholders(setting, command, "version", others=True)
     return {
         step: (partial(_run_step, settings, f"{step}_command"), _is_done(settings, step))
         for step in STEPS

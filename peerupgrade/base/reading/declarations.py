@@ -103,6 +103,11 @@ class Declaration:
             isinstance(kind, type) and issubclass(kind, Struct) for kind in get_args(self.plain)
         )
 
+    @property
+    def is_command(self) -> bool:
+        """True if the setting is a command, or a table of commands."""
+        return _is_command(self.name)
+
     def is_given(self, value: object) -> bool:
         """Return whether a value counts as given for this setting.
 
@@ -143,12 +148,16 @@ def declarations(declared: type) -> Mapping[str, Declaration]:
             group=extra["group"],
             instead_of=extra["instead_of"],
             secret=extra["secret"],
-            hidden=not field.repr,
+            hidden=not field.repr or _is_command(field.name),
             level=extra["level"],
             is_path=extra.get("path", False),
             is_optional=field.default is None,
         )
     return by_name
+
+
+def _is_command(setting: str) -> bool:
+    return setting == "run" or setting.endswith(("_command", "_commands"))
 
 
 def _default_text(default: object) -> str:
