@@ -263,8 +263,8 @@ class Settings:
             MEMBERSHIP,
             "Whether a stopped node leaves the cluster or stays a member. An ephemeral node always"
             " leaves, and ignores the variable.",
-            default="the node leaves, but where nodes are upgraded in place, a raise waits up to"
-            " five minutes for its return",
+            default="an agent that runs, installs or probes a program stays; any other node leaves,"
+            " but where nodes are upgraded in place, a raise waits up to five minutes for it",
         ),
     ] = None
     stop_timeout_s: Annotated[
@@ -655,9 +655,8 @@ def without_inherited_stay(
 ) -> dict[str, Any]:
     """Return the settings that `variables` give, but not `on_stop=stay` for an ephemeral node.
 
-    The image of peerupgrade sets that variable for the nodes that keep their name. An ephemeral
-    node in the same image inherits it, which is no mistake of its user. `chosen` has the settings
-    from all sources.
+    An image may set that variable for the nodes that keep their name. An ephemeral node in the same
+    image inherits it, which is no mistake of its user. `chosen` has the settings from all sources.
     """
     is_ephemeral = chosen.get("ephemeral") or chosen.get("observer")
     ignored = ("on_stop", "stay") if is_ephemeral else None

@@ -32,6 +32,7 @@ from peerupgrade.agent.commands.missing_programs import brought_by, missing_prog
 from peerupgrade.agent.config.configuration import DEFAULT_FILE, Configuration, read_configuration
 from peerupgrade.agent.config.reload import Reload, describe
 from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.config.stop_default import with_stop_default
 from peerupgrade.agent.notifying.notification_senders import notifying
 from peerupgrade.agent.notifying.service_manager import ServiceManager
 from peerupgrade.agent.output.log_and_traces import start_log, tracing
@@ -219,7 +220,7 @@ class Agent:
                 "an ephemeral agent keeps no files, which run and task_commands need",
                 hint="let the platform run the program, and the agent as a sidecar",
             )
-        self.settings = settings
+        self.settings = with_stop_default(settings, own, turn_steps)
         self.read_versions = read_versions
         self._handover = handover
         self._own = own

@@ -1,5 +1,6 @@
-"""Real agents without `on_stop`: a restart beside a canary does not finish the upgrade (R70)."""
+"""Real agents without `on_stop`: a stopped host is not forgotten (R70)."""
 
+import asyncio
 import signal
 
 import pytest
@@ -49,3 +50,36 @@ async def test_nothing_waits_for_an_agent_that_was_told_to_leave(agents, tmp_pat
     settings = {"on_stop": "leave"} if source == "variable" else {}
     await stop_beside_canary(agents, *arguments[source], **settings)
     await operate_at(agents, b="2.0")
+
+
+@pytest.mark.parametrize(
+    ("settings", "stays"),
+    [
+        ({"install_command": "true"}, True),
+        ({"health_command": "true"}, True),
+        ({"run": "sleep 600"}, True),
+        ({"install_command": "true", "on_stop": "leave"}, False),
+        ({"health_command": "true", "ephemeral": "true"}, False),
+        ({}, False),
+    ],
+    ids=["installs", "probes", "runs", "told", "ephemeral", "no program"],
+)
+async def test_an_agent_with_a_program_stays_a_member(agents, settings, stays):
+    agents.start("b")
+    await agents.formed("b")
+    agents.start("a", **settings)
+
+    async def others():
+        members = (await agents.members("b")).values()
+        return [one for one in members if one["name"] != "b" and one["gossip_state"] != "left"]
+
+    async def operates():
+        return any(one["operating"] for one in await others())
+
+    async def has_stopped():
+        return [one["state"] for one in await others()] == ["away"] * stays
+
+    await eventually(operates)
+    agents.signal("a", signal.SIGTERM)
+    await asyncio.to_thread(agents.running["a"].wait, 120)
+    await eventually(has_stopped)

@@ -29,14 +29,13 @@ def test_a_node_can_start_with_the_settings(written):
     assert found.node == {
         "name": "n1",
         "store": "redis://:secret@10.0.0.5",
-        "on_stop": "stay",
         "gossip_between_machines": True,
     }
     assert found.agent.run == "myapp --port 80"
     assert path.stat().st_mode & 0o077 == 0
     text = path.read_text()
     assert found.agent.catch_up
-    assert text.index("#[labels]") > text.rindex("on_stop = ")
+    assert text.index("#[labels]") > text.rindex("catch_up = ")
     path.write_text(text.replace("#[labels]", "[labels]").replace("#rack", "rack"))
     assert read_configuration({}, str(path)).node["labels"] == {"rack": "r1"}
 

@@ -150,7 +150,7 @@ def init(  # noqa: PLR0913 - each is an option
 def _recommended(*, has_probed_program: bool) -> dict[str, Any]:
     """Return the settings that suit a new host better than the defaults do."""
     wait = {"healthy_after_s": _HEALTHY_AFTER_S} if has_probed_program else {}
-    return {"on_stop": "stay", "catch_up": True, **wait}
+    return {"catch_up": True, **wait}
 
 
 def _probes(

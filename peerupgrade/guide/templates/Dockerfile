@@ -18,8 +18,7 @@ RUN useradd --system --uid 10001 --no-create-home peerupgrade \
 # The state has a directory below the volume, because only its owner may close it to other users.
 ENV PATH=/opt/peerupgrade/bin:$PATH \
     PEERUPGRADE_STATE_DIR=/var/lib/peerupgrade/state \
-    PEERUPGRADE_LISTEN=127.0.0.1:8008 \
-    PEERUPGRADE_ON_STOP=stay
+    PEERUPGRADE_LISTEN=127.0.0.1:8008
 USER 10001
 VOLUME /var/lib/peerupgrade
 HEALTHCHECK --interval=5s --start-period=30s \

@@ -72,7 +72,6 @@ spec:
               valueFrom: {secretKeyRef: {name: myapp-agent, key: token}}
             - {name: PEERUPGRADE_CLUSTER, value: myapp}
             - {name: PEERUPGRADE_BOOTSTRAP_EXPECT, value: "3"}
-            - {name: PEERUPGRADE_ON_STOP, value: stay} # a pod that is replaced remains a member
             - {name: PEERUPGRADE_STEPS, value: kubernetes}
             - {name: PEERUPGRADE_LISTEN, value: "[::]:8008"}
             # For the probes. Restrict the port to this namespace, or give a certificate instead.

@@ -208,7 +208,6 @@ subjects:
   valueFrom: {secretKeyRef: {name: {{ .Release.Name }}-agent, key: token}}
 - {name: PEERUPGRADE_CLUSTER, value: {{ .Release.Name }}}
 - {name: PEERUPGRADE_BOOTSTRAP_EXPECT, value: {{ .Values.replicas | quote }}}
-- {name: PEERUPGRADE_ON_STOP, value: stay} # a pod that is replaced remains a member
 - {name: PEERUPGRADE_STEPS, value: kubernetes}
 - {name: PEERUPGRADE_LISTEN, value: "[::]:8008"}
 # For the probes. Restrict the port to this namespace, or give a certificate instead.
