@@ -23,7 +23,8 @@ import select
 import socket
 import stat
 import struct
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import sys
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address
 from itertools import islice, takewhile
@@ -222,6 +223,24 @@ def tcp_listeners(table: str) -> dict[str, str]:
         rows = map(str.split, islice(lines, 1, None))
         return {row[9]: row[1] for row in takewhile(lambda row: row[3] == _LISTENING, rows)}
     return {}
+
+
+def listeners_at(ips: Collection[str], port: int) -> set[str]:
+    """Return the inodes of the sockets that may get connections to a port at these addresses."""
+    if not ips:
+        return set()
+    wanted = {ip_address(ip.partition("%")[0]) for ip in ips}
+    found = set()
+    for inode, address in (tcp_listeners("tcp") | tcp_listeners("tcp6")).items():
+        words, _, own_port = address.partition(":")
+        if int(own_port, 16) == port:
+            # The kernel prints an address as words of 32 bits, in the byte order of the machine.
+            parts = (int(words[at : at + 8], 16) for at in range(0, len(words), 8))
+            ip = ip_address(b"".join(part.to_bytes(4, sys.byteorder) for part in parts))
+            ip = getattr(ip, "ipv4_mapped", None) or ip
+            if ip.is_unspecified or ip in wanted or any(one.is_unspecified for one in wanted):
+                found.add(inode)
+    return found
 
 
 def _listen_at_path(path: str, older: socket.socket | None) -> socket.socket:

@@ -44,11 +44,11 @@ from peerupgrade.agent.probes.health_probes import (
     check_running,
     health_checks,
     probing,
-    restart_checks,
     running_version,
 )
 from peerupgrade.agent.probes.installed_version import read_installed
 from peerupgrade.agent.probes.lowest_supported import lowest_supported_by, with_support_check
+from peerupgrade.agent.probes.program_starts import ProbedPorts, ProgramStarts, restart_check
 from peerupgrade.agent.program import signals
 from peerupgrade.agent.program.handover import (
     Handover,
@@ -59,8 +59,10 @@ from peerupgrade.agent.program.handover import (
 )
 from peerupgrade.agent.program.supervisor import Supervisor
 from peerupgrade.agent.steps import (
+    REPLACE,
     Loaded,
     TurnSteps,
+    is_restart_certain,
     load_steps,
     may_fetch_releases,
     version_reader,
@@ -226,6 +228,17 @@ class Agent:
         self._own = own
         self.log_format = own.log_format
         self._turn_steps = turn_steps
+        restarts = "restart" in turn_steps
+        self._is_restart_certain = is_restart_certain(steps, own.restart_command)
+        self._restarts_unverified = bool(own.run or restarts) and "verify" not in turn_steps
+        self._ports = ProbedPorts(own)
+        self._starts: ProgramStarts | None = None  # None if no evidence is needed (R105)
+        is_replaced = settings.ephemeral or REPLACE in turn_steps
+        if (restarts or self._ports) and not (own.run or running_version(own) or is_replaced):
+            file = state_directory(settings) / "starts"
+            self._starts = ProgramStarts(self._ports, read_versions, file, restarts=restarts)
+            certain = self._is_restart_certain
+            self._turn_steps = self._starts.watching(turn_steps, is_restart_certain=certain)
         self._may_fetch_releases = may_fetch_releases(steps, own.prepare_command)
         self._program: Supervisor | None = None
         if own.run:
@@ -396,6 +409,8 @@ class Agent:
             await self._program.adopt(leased=bool(self.settings.lease_s))
         lowest = self.settings.lowest_supported
         installed, lowest = await _read_at_start(self.read_versions, directory, lowest)
+        if self._starts is not None:
+            await self._starts.resume(installed)
         return replace(self.settings, installed=installed, lowest_supported=lowest)
 
     def _compose(self, settings: Settings) -> AgentNode:
@@ -445,8 +460,20 @@ class Agent:
     def _add_probes(self, node: AgentNode) -> None:
         """Register the probes of the program's health, and the checks that judge a release."""
         own = self._own
-        restarted = partial(node.program_changed, ProgramState.RESTARTED)
-        for probe in (*health_checks(own), *restart_checks(own, restarted)):
+        if self._restarts_unverified and not self._checks:
+            node.rely_on_probes()
+        if own.run or self._is_restart_certain:
+            node.note_own_starts()
+        probes = health_checks(own)
+        if self._starts is not None:
+            node.join_with(self._starts.last_start)
+            self._starts.report = node.program_started
+            if self._ports:  # it comes first, because no probe runs after one that has failed
+                probes.insert(0, Probe("", self._starts.probe))
+        if self._ports and not own.run:
+            restarted = partial(node.program_changed, ProgramState.RESTARTED)
+            probes.append(restart_check(self._ports, restarted))
+        for probe in probes:
             node.add_probe(probe, probing(own))
         for judged, measure in self._checks:
             node.on_check(judged)(measure)

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
+import msgspec
+
 from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.reload import DETAILS, TOKENS
 from peerupgrade.agent.config.settings import AgentSettings
@@ -17,6 +19,7 @@ from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (
     DetailsChanged,
+    ProcessSeen,
     ProgramChanged,
     ProgramState,
 )
@@ -24,6 +27,7 @@ from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.member import LastStart
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
@@ -105,6 +109,23 @@ class AgentNode(Node):
     def note_version_probe(self) -> None:
         """Tell the node, before it starts, that a probe asks the program for its release."""
         self._internals.role.asks_version = True
+
+    def rely_on_probes(self) -> None:
+        """Tell the node, before it starts, that only probes can judge a restarted program."""
+        self._internals.role.relies_on_probes = True
+
+    def note_own_starts(self) -> None:
+        """Tell the node, before it starts, that the agent or a built-in step starts the program."""
+        self._internals.role.starts_program = True
+
+    def join_with(self, last_start: LastStart | None) -> None:
+        """Tell the node, before it starts, with which release the program was last started."""
+        self._internals.role.last_start = last_start
+
+    def program_started(self, last_start: LastStart | None) -> None:
+        """Report with which release the program was last started."""
+        process = self._internals.membership.process
+        self._internals.feed(ProcessSeen(msgspec.structs.replace(process, last_start=last_start)))
 
     def note_prepare_only_checks(self) -> None:
         """Tell the node, before it starts, that its prepare step cannot bring a release back."""

@@ -627,6 +627,6 @@ async def test_commit_refused(walk, monkeypatch):
 
 
 async def test_every_code_has_a_test():
-    for name in ("test_rollout_remedies", "test_late_host"):  # they note the other codes
+    for name in ("test_rollout_remedies", "test_late_host", "test_evidence"):
         importlib.import_module(f"tests.acceptance.{name}")
     assert set(every_code()) == WALKED

@@ -68,16 +68,16 @@ async def site(pages, seen=None):
         ({"/a": "/a/", "/a/": 200}, True, "status 301 to /a/, then status 200"),
         ({"/a": "/a/", "/a/": 500}, False, "status 301 to /a/, then status 500"),
         ({"/a": "b", "/b": "c", "/c": 503}, False, "status 301 to b and 1 more, then status 503"),
-        ({"/a": "/login", "/login": 200}, True, "?status 301 to /login, then status 200"),
-        ({"/a": "/b", "/b": 403}, True, "?status 301 to /b, then status 403"),
-        ({"/a": "/a"}, True, "?status 301, a redirect to /a, in a loop"),
-        ({"/a": 304}, True, "?status 304"),
+        ({"/a": "/login", "/login": 200}, True, "status 301 to /login, then status 200"),
+        ({"/a": "/b", "/b": 403}, False, "status 301 to /b, then status 403"),
+        ({"/a": "/a"}, False, "status 301, a redirect to /a, in a loop"),
+        ({"/a": 304}, True, "status 304"),
         ({"/a": "http://[oops"}, True, "?status 301, a redirect to http://[oops"),
         ({"/a": "http://127.0.0.1:x/"}, True, "?status 301, a redirect to http://127.0.0.1:x/"),
         ({"/a": "mailto:ann"}, True, "?status 301, a redirect to mailto:ann"),
     ],
 )
-async def test_a_redirect_fails_only_if_it_ends_in_a_server_error(pages, passes, answer):
+async def test_a_probe_is_judged_by_where_its_redirects_end(pages, passes, answer):
     async with site(pages) as url:
         error, received = await probed(health_url=f"{url}/a")
     assert (not error, received) == (passes, answer)
@@ -87,14 +87,18 @@ async def test_endless_redirects_are_given_up():
     seen = []
     async with site({f"/{at}": f"/{at + 1}" for at in range(50)}, seen) as url:
         error, answer = await probed(health_url=f"{url}/0")
-    assert (error, answer[0], len(seen)) == ("", "?", 11)
+    assert ("leads to no page" in error, answer.endswith("in a loop"), len(seen)) == (
+        True,
+        True,
+        11,
+    )
 
 
-async def test_a_redirect_to_a_page_that_hangs_leaves_the_next_probe_its_time():
-    async with site({"/a": "/b", "/b": None, "/v": {"text": "2.0"}}) as url:
-        result = await probed(health_url=f"{url}/a", version_url=f"{url}/v", health_timeout_s=1.0)
-        late = "?status 301, a redirect to /b, which has not answered in time"
-        assert result == ("", late, "version 2.0")
+async def test_a_redirect_to_a_page_that_hangs_fails():
+    async with site({"/a": "/b", "/b": None}) as url:
+        error, answer = await probed(health_url=f"{url}/a", health_timeout_s=1.0)
+        assert answer == "status 301, a redirect to /b, which has not answered in time"
+        assert answer in error
         error, _ = await probed(health_url=f"{url}/b", health_timeout_s=0.05)
         assert error == "no answer within 0.05 s"
 

@@ -195,17 +195,15 @@ def test_a_person_is_asked_for_the_probes(run, monkeypatch, answer, probe):
     typed = StringIO(f"n1\n\n\n\nhttp://localhost/up\n{answer}\n")
     typed.isatty = lambda: True
     monkeypatch.setattr(sys, "stdin", typed)
-    _, _, err = run("init")
+    run("init")
     assert probes() == ("http://localhost/up", *probe)
-    assert "nothing checks" not in err
 
 
 @pytest.mark.parametrize("more", ["", "http://localhost/up"])
 def test_a_script_may_feed_only_the_first_answers(run, terminal, more):
     terminal("n1\n\ncat version\napp\n" + (more and f"{more}\n"))
-    code, _, err = run("init")
+    code, _, _ = run("init")
     assert (code, probes()) == (ExitCode.OK, (more, "", ""))
-    assert "set version_url or version_command" in err
 
 
 def test_a_script_with_the_first_options_is_asked_nothing(run, terminal):

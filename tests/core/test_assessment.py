@@ -80,9 +80,8 @@ def test_a_program_without_any_probe_is_not_known_to_work():
     assert unchecked(agent(health=None))[0] == "whether the program works on a"
 
 
-def test_only_a_version_probe_shows_that_an_install_step_restarts_the_program():
-    assert "restarts the program on a after" in unchecked(agent(lacks_restart=True))[1]
-    assert unchecked(agent(evidence="asked", lacks_restart=True)) == []
+def test_a_program_that_its_agent_starts_leaves_nothing_unchecked():
+    assert unchecked(agent(starts_program=True)) == []
 
 
 def test_a_probe_that_passes_on_a_redirect_checks_nothing():

@@ -52,7 +52,9 @@ helm() {{
 _READERS = 4  # they mostly wait, but nodes need the processor while they start
 # What the reader of a page has already.
 BEFORE = {
-    "rollouts": "export PEERUPGRADE_RESTART_COMMAND=true\n" + _THREE_NODES + _NEW_ROLLOUTS,
+    "rollouts": "export PEERUPGRADE_RESTART_COMMAND=true PEERUPGRADE_VERIFY_COMMAND=true\n"
+    + _THREE_NODES
+    + _NEW_ROLLOUTS,
     "troubleshooting": _THREE_NODES + "kill -9 %3",
     "store": "redis-server --port 6379 --daemonize yes >redis.log\n"
     "export PEERUPGRADE_STORE=redis://127.0.0.1:6379\n" + _THREE_NODES,

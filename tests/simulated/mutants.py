@@ -30,6 +30,10 @@ MUTANTS = [
     Mutant("R97 own", "a release ends the holds of others", "[]"),
     Mutant("R97 kind", "a short hold replaces that of its owner's downgrade", "False"),
     Mutant("R97 replaces", "a hold replaces those of others", "True"),
+    Mutant("R105", "the version rises while the old code serves", "[]"),
+    Mutant("R105 turn", "a restart step that loads nothing reaches every host", "False"),
+    Mutant("R105 migration", "a migration runs on the word of a health command", "True"),
+    Mutant("R105 socket", "an old socket passes for the new release", "True"),
     Mutant("R98 node", "a container that is cut off keeps its gate closed for ever", "inf"),
     Mutant("R98 master", "a migration does not wait for a vanished container", "[]"),
     Mutant(

@@ -216,7 +216,7 @@ class AgentSettings:
         about(
             HEALTH,
             "URL that answers with a status from 200 to 399 if the program is healthy. Redirects"
-            " within its origin are followed, and must not end in a status of 500 or more.",
+            " within its origin are followed, and the last answer counts.",
         ),
     ] = ""
     probe_headers: Annotated[

@@ -8,14 +8,13 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext, suppress
 from functools import partial
 from typing import TypeAlias
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import urlencode
 
 import msgspec
 
-from peerupgrade.adapters.listening import tcp_listeners
 from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.settings import AgentSettings
-from peerupgrade.agent.probes.http_requests import Answer, Chain, NoAnswerError, Request, port_of
+from peerupgrade.agent.probes.http_requests import Answer, Chain, NoAnswerError, Request
 from peerupgrade.agent.probes.version_answers import (
     field_advice,
     header_of,
@@ -32,7 +31,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, ProgramError, UnavailableError, VersionError
 from peerupgrade.runtime.program.calling import answering_within
 from peerupgrade.runtime.program.health_checks import Probe, Received
-from peerupgrade.settings import is_loopback, split_address
+from peerupgrade.settings import split_address
 
 ReadRunning: TypeAlias = Callable[..., Awaitable[str]]  # its optional argument is a `Received`
 
@@ -59,34 +58,6 @@ def health_checks(settings: AgentSettings) -> list[Probe]:
     if command := settings.health_command:
         probes.append(Probe("health_command", partial(_probe_command, command, timeout_s)))
     return probes
-
-
-def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[Probe]:
-    """Make a health check that calls `report` when the program was restarted from outside.
-
-    Ordinary health probes can miss a short restart. This check notices it, because the probed port
-    then has a new listening socket. The result is a list with that one check. It is empty if the
-    agent runs the program itself, or if no local port is probed.
-    """
-    addresses = [(urlsplit(settings.health_url).hostname or "", port_of(settings.health_url))]
-    if settings.health_address:
-        addresses.append(split_address(settings.health_address))
-    known = {port: set[str]() for host, port in addresses if port and is_loopback(host)}
-
-    async def check(_: Received) -> None:
-        before = dict(known)
-        for port, sockets in before.items():
-            known[port] = await asyncio.to_thread(_listeners, port) or sockets
-        if any(sockets and sockets.isdisjoint(known[port]) for port, sockets in before.items()):
-            report()
-
-    return [Probe("", check)] if known and not settings.run else []
-
-
-def _listeners(port: int) -> set[str]:
-    """Return the inodes of the sockets that listen on a port; empty except on Linux."""
-    addresses = tcp_listeners("tcp") | tcp_listeners("tcp6")
-    return {inode for inode, address in addresses.items() if address.endswith(f":{port:04X}")}
 
 
 def running_version(settings: AgentSettings) -> ReadRunning | None:
@@ -141,15 +112,15 @@ def probing(settings: AgentSettings) -> Probing:
 async def check_url(request: Request, timeout_s: float, received: Received | None = None) -> None:
     """Raise `UnavailableError` unless a URL answers in time with a status from 200 to 399.
 
-    After a redirect, only a status of 500 or more is a failure. Many working programs redirect to
-    a page that a probe may not see, or that only their proxy serves. Such a probe passes, but
-    `received` notes that it proves nothing.
+    As in Kubernetes, redirects within the origin are followed, and the last answer counts. A
+    redirect to another origin passes, because many working programs send one to requests that
+    bypass their proxy. But `received` notes that it proves nothing.
     """
     received = received or Received()
     chain = await _send(request, timeout_s, received)
-    if chain.answers[0].status not in _HEALTHY or chain.status >= _SERVER_ERROR:
+    if chain.obstacle or chain.status not in _HEALTHY:
         raise _refusal(request.url, chain)
-    received.proves_nothing = chain.status not in _SUCCESS or chain.has_strayed
+    received.proves_nothing = bool(chain.answers[-1].location)
 
 
 async def _send(request: Request, timeout_s: float, received: Received) -> Chain:
@@ -187,6 +158,9 @@ def _text_of(url: str, answer: Answer) -> str:
 
 def _refusal(url: str, chain: Chain) -> UnavailableError:
     """Build the error for a bad HTTP status, with the explanation that Prometheus may send."""
+    if chain.obstacle:
+        message = f"{shown_url(url)} redirects, and leads to no page"
+        return UnavailableError(message, hint=f"it answered with {chain.summary}")
     said = ""
     with suppress(ValueError, RecursionError):
         decoded = msgspec.json.decode(chain.answers[-1].body)

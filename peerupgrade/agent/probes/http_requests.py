@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from socket import socket
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
-from urllib.parse import SplitResult, unquote, urljoin, urlsplit
+from urllib.parse import SplitResult, urljoin, urlsplit
 
 from peerupgrade.base.reading import bounded
 from peerupgrade.base.wording.foreign_text import clean_text
@@ -70,13 +70,10 @@ class Chain(NamedTuple):
     """The answer to a request, and the answers to the redirects that were followed.
 
     `obstacle` says why a redirect within the origin has led to no further answer.
-    `has_strayed` says that the last answer is that of another page than was asked for, such as a
-    login form. A slash at the end makes no other page.
     """
 
     answers: tuple[Answer, ...]
     obstacle: str = ""
-    has_strayed: bool = False
 
     @property
     def status(self) -> int:
@@ -94,10 +91,6 @@ class Chain(NamedTuple):
         redirect = f", a redirect to {_shown_location(last)}" if last.location else ""
         parts.append(f"status {last.status}{redirect}")
         return ", then ".join(parts) + (f", {self.obstacle}" if self.obstacle else "")
-
-
-def _page(url: str) -> str:
-    return unquote(urlsplit(url).path).rstrip("/")
 
 
 def _shown_location(answer: Answer) -> str:
@@ -149,9 +142,8 @@ class Request:
                     raise
                 return Chain(tuple(answers), f"which gave {error.received}")
             asked.add(url)
-            has_strayed = _page(url) != _page(self.url)
             if not (url := self._next_url(url, answers[-1].location)):
-                return Chain(tuple(answers), has_strayed=has_strayed)
+                return Chain(tuple(answers))
             if url in asked or len(answers) > _REDIRECTS_MAX:
                 return Chain(tuple(answers), "in a loop")
 

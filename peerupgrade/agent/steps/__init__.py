@@ -111,6 +111,11 @@ def may_fetch_releases(loaded: Loaded, prepare_command: str) -> bool:
     )
 
 
+def is_restart_certain(loaded: Loaded, restart_command: str) -> bool:
+    """True if the restart step is known to stop and start the program, and not to reload it."""
+    return "systemd" in loaded and not restart_command
+
+
 def version_reader(loaded: Loaded) -> ReadVersion | None:
     """Return the steps' reader of the installed version, if any; two raise `ConfigError`."""
     name = _name_with(loaded, "installed", "installed_command")

@@ -66,10 +66,11 @@ async def current_start() -> str:
     It has two lines: the kernel's boot id, and the time at which systemd started the system. A soft
     reboot changes only the second.
     """
-    return f"{_boot_id()}\n{await _ask_systemd(_USERSPACE)}"
+    return f"{boot_id()}\n{await _ask_systemd(_USERSPACE)}"
 
 
-def _boot_id() -> str:
+def boot_id() -> str:
+    """Return the kernel's id for the current boot of this machine; "" except on Linux."""
     return _BOOT_ID.read_text().strip() if _BOOT_ID.exists() else ""
 
 

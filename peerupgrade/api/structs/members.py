@@ -51,7 +51,8 @@ class Member(Reachability, frozen=True, kw_only=True):
         release: The release of peerupgrade that it runs.
         loopback: An id that members have in common if they share a loopback interface.
         release_evidence: How it is known that its program runs the installed release: `embedded`
-            (the node is inside the program), `asked` (by a version probe), or `not checked`.
+            (the node is inside the program), `asked` (by a version probe), `started` (the
+            agent has seen it start), or `not checked`.
         lacks_restart: Whether it is an agent with an install step, but without a restart step.
         program: The command in which an ephemeral node is embedded, such as `gunicorn` or `celery
             worker`. It is empty for other nodes.

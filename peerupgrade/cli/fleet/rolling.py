@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from msgspec import Struct, field
@@ -35,6 +36,7 @@ from peerupgrade.cli.options.target import without_credentials
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.waiting import Wait
 from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.reasons.rollout_reasons import blind
 from peerupgrade.errors import ConfigError, NotFoundError, RefusedError, UnavailableError
 
 _PATIENCE_S = 30.0  # a node that has just been restarted can block a cluster for a moment
@@ -56,7 +58,7 @@ async def roll_fleet(fleet: Fleet, order: Order) -> None:
         RefusedError: A cluster refuses the upgrade, or needs an operator.
         PeerUpgradeError: A cluster does not answer, or its settings are wrong.
     """
-    await _check_clusters(fleet)
+    await _check_clusters(fleet, order.version)
     earlier: list[_Watch] = []
     for cluster in fleet.clusters:
         if earlier and await _needs_version(cluster, order.version):
@@ -72,8 +74,11 @@ async def roll_fleet(fleet: Fleet, order: Order) -> None:
         earlier.append(watch)
 
 
-async def _check_clusters(fleet: Fleet) -> None:
-    """Refuse, before anything has changed, a cluster without a verdict, or one with two entries."""
+async def _check_clusters(fleet: Fleet, version: str) -> None:
+    """Refuse, before anything has changed, a cluster that would stop the fleet halfway.
+
+    That is a cluster without a verdict, with a blind host, or with two entries.
+    """
 
     async def identify(client: Client) -> tuple[str, str]:
         await read_upgrade(client)
@@ -94,6 +99,16 @@ async def _check_clusters(fleet: Fleet) -> None:
                 f"nothing was changed, because {first} and {cluster.name} are the same cluster",
                 hint="correct their `servers`",
             )
+        with suppress(UnavailableError):
+            await _check_not_blind(cluster, version)
+
+
+async def _check_not_blind(cluster: FleetCluster, version: str) -> None:
+    plan = await cluster.ask(lambda client: client.plan_upgrade(version=version, sample=1))
+    for blocker in plan.blockers:
+        if blocker.code == blind.code:
+            message = f"nothing was changed, because in {cluster.name}, {blocker.evidence}"
+            raise RefusedError(message, rule=Rule.BLIND, hint=blocker.remedy)
 
 
 async def _needs_version(cluster: FleetCluster, version: str) -> bool:

@@ -26,7 +26,8 @@ async def members(*, target: Target = DEFAULT) -> None:
     OPERATING is the version that the member behaves as. LOWEST is the oldest version
     that its software supports (the setting lowest_supported). RELEASE says how it is known that
     the program runs the installed release: the node is embedded in it, a version probe has asked
-    it, or that is not checked. PROGRAM is the command in which an ephemeral node is embedded.
+    it, the agent has seen it being started, or that is not checked. PROGRAM is the command in which
+    an ephemeral node is embedded.
 
     If the store is unreachable, a note says so, and the data comes from gossip: the packets that
     nodes send to each other directly. A node that gossips but is not a member is "not registered".

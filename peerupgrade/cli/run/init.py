@@ -48,10 +48,6 @@ _QUESTIONS = {
 }
 _HEALTH_QUESTION = "URL that answers if the program is healthy (empty: none)"
 _VERSION_QUESTION = "URL or command that tells which version the program runs (empty: none)"
-_NO_VERSION_PROBE = (
-    "nothing checks which release the program runs, and a reload may load no new code:"
-    " set version_url or version_command"
-)
 # Directories that the unit hides from its program, unless that is there.
 _HIDDEN = {
     ("ProtectHome=yes", "ProtectHome=read-only"): ("/home", "/root", "/run/user"),
@@ -142,8 +138,6 @@ def init(  # noqa: PLR0913 - each is an option
         print_message(PORTS_TO_OPEN)
     for problem in _service_problems(user, needed):
         print_message(f"warning: the unit cannot be used: {problem}")
-    if not (probes["version_url"] or probes["version_command"]):
-        print_message(_NO_VERSION_PROBE)
     print_message(f"try it: peerupgrade node --config {shlex.quote(str(settings))}")
 
 

@@ -2,6 +2,8 @@
 
 A node that is embedded in its program is evidence of itself. An agent is not: it keeps reporting
 the installed release while its program is stopped, or still runs the code from before a reload.
+Most such gaps stop an upgrade (R105). This module names those that remain, such as that of an agent
+which neither restarts nor probes its program.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from peerupgrade.core.explain.several_nodes import VARIANTS_MAX
 from peerupgrade.core.model.evidence import ReleaseEvidence, release_evidence
 from peerupgrade.core.model.member import HealthState
 from peerupgrade.core.model.names import names_in_prose
+from peerupgrade.core.reasons.evidence_reasons import AVOID_REDIRECT
 
 NOT_CHECKED = "not checked"
 _NODES = "\0"  # stands for the names of the nodes until equal notes have been merged
@@ -33,10 +36,6 @@ def _gaps(one: Standing) -> Iterator[Note]:
         if health is None:
             yield Note(NOT_CHECKED, _WORKS, "set health_url, health_command or run")
         yield Note(NOT_CHECKED, _RELEASE, "set version_url or version_command")
-        # The install step may restart the program itself, which a version probe would show.
-        if member.lacks_restart:
-            text = f"whether anything restarts the program on {_NODES} after the install step"
-            yield Note(NOT_CHECKED, text, "set restart_command or run")
     if health is None:
         return
     for answer in health.answers:
@@ -44,7 +43,7 @@ def _gaps(one: Standing) -> Iterator[Note]:
             yield Note(
                 NOT_CHECKED,
                 f"{_WORKS}, because {answer.setting} misses its page and gets {answer.text}",
-                "name the health page itself, or send the probe_headers that avoid the redirect",
+                AVOID_REDIRECT,
             )
     is_in_service = one.state == MemberState.SERVING and not one.has_slot
     if is_in_service and health.state == HealthState.UNKNOWN:

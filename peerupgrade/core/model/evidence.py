@@ -16,6 +16,7 @@ class ReleaseEvidence(StrEnum):
 
     EMBEDDED = "embedded"  # the node is inside the program
     ASKED = "asked"  # a version probe asks the program, which is unhealthy with a wrong answer
+    STARTED = "started"  # the agent has started the program, or has seen it start
     NOT_CHECKED = "not checked"
 
 
@@ -23,4 +24,21 @@ def release_evidence(member: Member) -> ReleaseEvidence:
     """Return how the release of a member's program is known."""
     if member.has_own_program:
         return ReleaseEvidence.EMBEDDED
-    return ReleaseEvidence.ASKED if member.asks_version else ReleaseEvidence.NOT_CHECKED
+    if member.asks_version:
+        return ReleaseEvidence.ASKED
+    start = member.process.last_start
+    sees_starts = member.starts_program or (start is not None and start.has_port)
+    is_known = sees_starts and not may_run_earlier_release(member)
+    return ReleaseEvidence.STARTED if is_known else ReleaseEvidence.NOT_CHECKED
+
+
+def may_run_earlier_release(member: Member) -> bool:
+    """True if the agent has not seen its program start since the installed release came."""
+    start = member.process.last_start
+    return start is not None and start.release != member.installed.text
+
+
+def sees_only_redirects(member: Member) -> bool:
+    """True if nothing but probes could judge a restarted program, and none of them reaches it."""
+    answers = member.health.answers if member.health is not None else ()
+    return member.relies_on_probes and bool(answers) and all(one.proves_nothing for one in answers)

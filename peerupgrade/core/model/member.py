@@ -48,8 +48,8 @@ class ProbeAnswer(Struct, frozen=True, omit_defaults=True):
     Attributes:
         setting: The setting that defines the probe, such as `health_url`.
         text: The answer in a few words and without secrets, such as "status 200".
-        proves_nothing: Whether the probe has passed without reaching the program's health page,
-            as with a redirect to another origin.
+        proves_nothing: Whether the probe has passed with a redirect to another origin, so that it
+            has not reached the program's health page.
     """
 
     setting: str
@@ -72,7 +72,7 @@ class Health(Struct, frozen=True):
             which depends on it must have become unhealthy (R77); "" if there is none.
         awaits_hooks: Whether nothing but its probes speaks against the program. They may need the
             work of a `before` hook, so they hold only the raise itself (R46).
-        answers: The latest answer to each probe of an agent. Only screens read them.
+        answers: The latest answer to each probe of an agent.
     """
 
     state: HealthState
@@ -150,8 +150,20 @@ class DueJobs(Struct, frozen=True):
     jobs: int
 
 
+class LastStart(Struct, frozen=True):
+    """The latest start of a program that its agent knows of (R105).
+
+    Attributes:
+        release: The version that was installed then.
+        has_port: Whether the agent has seen the program at a probed port, where a start shows.
+    """
+
+    release: str
+    has_port: bool
+
+
 class ProcessReport(Struct, frozen=True, omit_defaults=True):
-    """What an embedded node has seen of its own process, for the master and for its peers.
+    """What a node has seen of its program's process, for the master and for its peers.
 
     Attributes:
         failed, answered: How many of its latest requests have failed, and of how many. Both are 0
@@ -174,6 +186,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         intakes: Which jobs it takes, for each backlog whose integration can tell.
         unattended: The due jobs that no member takes. Only a master reports them (R99).
         work: Its requests and jobs by name. An agent and a node of release 0.6.0 report None.
+        last_start: Is reported only by an agent that must show which release its program runs.
     """
 
     failed: int = 0
@@ -193,6 +206,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     intakes: Annotated[tuple[Intake, ...], ANY] = ()
     unattended: Annotated[tuple[DueJobs, ...], ANY] = ()
     work: Annotated[WorkReport | None, ANY] = None
+    last_start: Annotated[LastStart | None, ANY] = None
 
 
 NOTHING_SEEN = ProcessReport()
@@ -241,6 +255,10 @@ class Profile(Struct, frozen=True, kw_only=True):
     asks_version: bool = False  # whether it has a version probe
     # Whether it is an agent that has an install step, but no step that restarts the program.
     lacks_restart: bool = False
+    # Whether it is an agent that restarts its program, and has neither a verify step nor a check.
+    relies_on_probes: Annotated[bool, ANY] = False
+    # Whether the agent or a built-in step starts the program. Only screens read it.
+    starts_program: Annotated[bool, ANY] = False
     # Whether its prepare step fetches nothing, like that of an agent without `prepare_command`.
     prepare_only_checks: bool = False
     # How long its settings make each turn wait for a program that works; only for plans.

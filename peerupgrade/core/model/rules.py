@@ -118,6 +118,7 @@ class Rule(Described):
         "The store has forgotten an earlier move to as many partitions, whose records remain.",
     )
     EPHEMERAL = "ephemeral", "Only ephemeral nodes are concerned, and their platform replaces them."
+    BLIND = "blind", "Nothing can show that the release runs and works on some host."
     NOTHING_TO_DO = "nothing_to_do", "Every node has the version already."
     NOTHING_TO_ABORT = (
         "nothing_to_abort",

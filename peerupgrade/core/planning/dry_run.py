@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.liveness.conditions import condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
-from peerupgrade.core.model.member import NOTHING_SEEN, Member, MembershipState
+from peerupgrade.core.model.member import NOTHING_SEEN, Member, MembershipState, ProcessReport
 from peerupgrade.core.model.record import RolloutRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.service import is_unhealthy
@@ -48,6 +48,8 @@ def dry_run(snapshot: FormedSnapshot, rollout: Rollout, liveness: Liveness) -> R
 
 
 def _after_turn(record: RolloutRecord, member: Member) -> Member:
+    start = member.process.last_start
+    sees_start = start is None or start.has_port or member.starts_program
     return replace(
         member,
         installed=target_version(record, record.rollout, member),
@@ -57,5 +59,5 @@ def _after_turn(record: RolloutRecord, member: Member) -> Member:
         failure="",
         turn_progress=None,
         health=None,
-        process=NOTHING_SEEN,
+        process=NOTHING_SEEN if sees_start else ProcessReport(last_start=start),
     )

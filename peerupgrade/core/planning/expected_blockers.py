@@ -21,6 +21,7 @@ from peerupgrade.core.planning.capacity import PlannedNode
 from peerupgrade.core.planning.dry_run import dry_run
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.blockers import raise_blockers
+from peerupgrade.core.raising.hearsay import unproven_before_raise
 from peerupgrade.core.reasons import data_reasons, rollout_reasons
 from peerupgrade.core.reasons.cluster_reasons import (
     bake_time,
@@ -30,6 +31,7 @@ from peerupgrade.core.reasons.cluster_reasons import (
     no_worker,
 )
 from peerupgrade.core.reasons.codes import Blocker, Code, Trait
+from peerupgrade.core.reasons.evidence_reasons import release_unproven
 from peerupgrade.core.reasons.member_reasons import (
     lowest_supported,
     older_version,
@@ -52,6 +54,7 @@ _REFUSALS: dict[str, Code] = {
     Rule.LOWEST_ABOVE_ACTING: lowest_supported.code,
     Rule.LOWEST_ABOVE_DATA: lowest_supported.code,
     Rule.EPHEMERAL: rollout_reasons.nothing_to_do.code,
+    Rule.BLIND: rollout_reasons.blind.code,
 }
 _NO_TURN = (rollout_reasons.member_down.code, rollout_reasons.unhealthy_before.code)
 
@@ -177,6 +180,11 @@ def plan_blockers(
         excused, of_raise = set(snapshot.members), _keys(after)
         of_raise -= {key for key in of_raise if key[0] is frozen.code and is_forward}
         left = [one for one in left if (one.code, one.subject) not in of_raise]
+    if is_forward and not excused.issuperset(snapshot.members):
+        left += (
+            release_unproven(member, None).without(Act.ROLLBACK)
+            for member in unproven_before_raise(end)
+        )
     left = [one for one in left if not (one.subject in excused and one.code.has(Trait.MEMBER))]
     return tuple(left), all(map(_passes, left))
 

@@ -52,6 +52,7 @@ from peerupgrade.core.raising.format_blockers import (
     lockout_blockers,
     needs_all_counters,
 )
+from peerupgrade.core.raising.hearsay import unproven_before_raise
 from peerupgrade.core.raising.migration_blockers import note_blockers, open_blockers, unready_hooks
 from peerupgrade.core.raising.outdated_peers import outdated_peers
 from peerupgrade.core.raising.probation import withdrawal_blockers
@@ -61,6 +62,7 @@ from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import data_reasons as data
 from peerupgrade.core.reasons import member_reasons as members
 from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.reasons.evidence_reasons import release_unproven
 from peerupgrade.core.reasons.migration_reasons import awaits_vanished
 from peerupgrade.core.reasons.rollout_reasons import not_judged, raise_held, still_disturbed
 
@@ -257,8 +259,9 @@ def are_hooks_blocked(snapshot: Snapshot, now_ms: int) -> bool:
     waiting = awaiting_hooks(snapshot)
     if not waiting:
         return is_raise_blocked(snapshot, now_ms)
+    excused = (members.program_unhealthy.code, release_unproven.code)  # it may not listen yet
     return any(
-        blocker.code is not members.program_unhealthy.code or blocker.subject not in waiting
+        blocker.code not in excused or blocker.subject not in waiting
         for blocker in _raise_blockers(snapshot, now_ms, snapshot.members.values())
     )
 
@@ -321,6 +324,9 @@ def _raise_blockers(
         yield from _member_blockers(member, record, target)
     # A raise would commit the cluster to a release that crashes, or has never started (R33).
     yield from _program_blockers(candidates)  # mutant: R33
+    # The old code may still serve on such a member, and the raise would break it (R105).
+    for member in unproven_before_raise(snapshot):  # mutant: R105
+        yield release_unproven(member, record.rollout)
     # A startup that needed only the hooks can still fail, and the old release must be able to
     # return then (R68).
     yield from _unfinished_startups(snapshot)  # mutant: R68 hooks

@@ -12,6 +12,7 @@ from typing import Any
 from peerupgrade.core.reasons import (
     cluster_reasons,
     data_reasons,
+    evidence_reasons,
     member_reasons,
     migration_reasons,
     node_reasons,
@@ -24,6 +25,7 @@ def every_code() -> dict[Code, Reason[..., Any]]:
     """Return all kinds of blockers by their code, in the order of the guide's table."""
     modules = (
         member_reasons,
+        evidence_reasons,
         cluster_reasons,
         node_reasons,
         data_reasons,

@@ -793,6 +793,12 @@ def budget_spent(
     )
 
 
+@reason("Give the host a probe that reaches its program, or a verify step.")
+def blind(evidence: str, ways: Ways) -> Blocker:
+    """Nothing could show that a new release works on a host."""
+    return Blocker(blind.code, "", 0, evidence, ways)
+
+
 @reason("Nothing.")
 def nothing_to_do(version: Version, skipped: Sequence[str]) -> Blocker:
     """Every node already has this version.

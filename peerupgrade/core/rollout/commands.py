@@ -64,6 +64,7 @@ from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
 from peerupgrade.core.raising.undisturbed import blamed_members
 from peerupgrade.core.reasons.cluster_reasons import release_remedy
+from peerupgrade.core.reasons.evidence_reasons import unproven_remedies, unproven_text
 from peerupgrade.core.reasons.rollout_reasons import (
     abort_or_roll_back,
     must_wait,
@@ -71,6 +72,7 @@ from peerupgrade.core.reasons.rollout_reasons import (
 )
 from peerupgrade.core.refusals import ephemeral_error, version_message
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
+from peerupgrade.core.rollout.blind_hosts import blind_refusal
 from peerupgrade.core.rollout.bystanders import excuse, failed_bystanders, overrule_disturbances
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
@@ -118,6 +120,7 @@ from peerupgrade.core.rollout.rollback_command import (
 )
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress, turn_text
+from peerupgrade.core.rollout.unproven_hosts import unproven_hosts
 
 _SEE_NODES = look("peerupgrade upgrade status shows the state of each node")
 _SKIP_FEWER = fix("skip fewer nodes")
@@ -397,12 +400,17 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
         )
         raise Refusal(message, Rule.NOTHING_TO_DO, SEE_VERSIONS, *_rollback_remedies(snapshot))
     _check_supported(snapshot, record, version, command.lowest)
-    if not pending_members(with_rollout(snapshot, rollout)):
+    pending = pending_members(with_rollout(snapshot, rollout))
+    if not pending:
         _check_takes_part(lacking)
         raise Refusal(
             f"every node that lacks {version} is skipped", Rule.NOTHING_TO_DO, _SKIP_FEWER
         )
-    return _as_prepare_only(snapshot, rollout) if command.prepare_only else rollout
+    if command.prepare_only:
+        return _as_prepare_only(snapshot, rollout)
+    if rollout.phase.goes_forward and (refusal := blind_refusal(pending, version)):
+        raise refusal
+    return rollout
 
 
 def _check_takes_part(members: Collection[Member]) -> None:
@@ -618,8 +626,8 @@ def _check_not_too_late(snapshot: FormedSnapshot, rollback: Rollout) -> None:
 def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
     """Return the rollout without its pause, or in its next stage if it waits for that.
 
-    The command is refused while a turn has failed or an upgraded member is unhealthy, because the
-    master would pause the rollout again.
+    The command is refused while a turn has failed, or an upgraded member is unhealthy or lacks
+    evidence, because the master would pause the rollout again.
     """
     if rollout.pause is None and completed_stage(snapshot, rollout) is not None:
         return begin_next_stage(snapshot, rollout)
@@ -643,6 +651,9 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
         raise Refusal(
             why, Rule.UNHEALTHY, abort_or_roll_back(rollout), fix("fix {nodes}", member.id), skip
         )
+    for member in unproven_hosts(snapshot):
+        why, remedies = unproven_text(member, member.id), unproven_remedies(member, rollout)
+        raise Refusal(why, Rule.BLIND, *remedies)
     if paused_by in bystanders:
         rollout = excuse(rollout, bystanders)  # the operator has chosen to upgrade them
     failed = failed_preparations(snapshot, rollout)

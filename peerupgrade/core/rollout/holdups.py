@@ -37,6 +37,7 @@ from peerupgrade.core.model.ways import Act
 from peerupgrade.core.raising.undisturbed import blamed_members
 from peerupgrade.core.reasons import rollout_reasons as reasons
 from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.reasons.evidence_reasons import release_unproven
 from peerupgrade.core.rollout.budget import (
     has_too_many_failures,
     rollout_budget,
@@ -74,6 +75,7 @@ from peerupgrade.core.rollout.turns import (
     is_stopped,
     turn_progress,
 )
+from peerupgrade.core.rollout.unproven_hosts import unproven_hosts
 from peerupgrade.core.rollout.waits import Wait
 
 SLOT_IDLE_MS = 60_000  # after that time, the slot of a node that is up may be forgotten
@@ -107,6 +109,9 @@ def member_waits(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> 
     if rollout.phase.is_careful and _troubled_names(snapshot, liveness):
         describe = partial(_failing, snapshot, now_ms, liveness)
         yield Wait(describe, nodes=_held_by_health(snapshot, now_ms))
+    # What has left the old code running on one host would do the same on all others (R105).
+    if unproven := unproven_hosts(snapshot):  # mutant: R105 turn
+        yield Wait(lambda: (release_unproven(member, rollout) for member in unproven))
     # The store would refuse the slot of a member in maintenance. Choosing that member would stall
     # the rollout, although others could go.
     held = names_in_maintenance(snapshot) & pending_names(snapshot)
@@ -202,7 +207,8 @@ def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> 
     ):
         return
     if pause.faulty_node in {
-        member.id for member in _failing_after_upgrade(snapshot, rollout, liveness)
+        member.id
+        for member in _failing_after_upgrade(snapshot, rollout, liveness) + unproven_hosts(snapshot)
     }:
         return
     if rollout.phase.goes_forward and pause.faulty_node in failed_bystanders(snapshot):

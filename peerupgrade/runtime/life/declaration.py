@@ -22,6 +22,7 @@ from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.messages.inputs import CallbacksChanged
+from peerupgrade.core.model.member import LastStart
 from peerupgrade.core.model.networks import network_of
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.schemes import Scheme
@@ -58,6 +59,9 @@ class Role:
         takes_over: Whether a new release of the program starts beside the one that serves.
         catches_up: Whether the node installs the last good release if it is too old to serve.
         asks_version: Whether a health probe asks the program which release it runs.
+        relies_on_probes: Whether only probes could show that a restarted program works.
+        starts_program: Whether the agent or a built-in step starts the program.
+        last_start: The start of the program that the node reports when it joins.
         prepare_only_checks: Whether the prepare step checks the host, and fetches nothing.
         has_lasting_switches: Whether a switch to another acting version alters something that
             outlives the node, such as a database.
@@ -74,6 +78,9 @@ class Role:
     takes_over: bool = False
     catches_up: bool = False
     asks_version: bool = False
+    relies_on_probes: bool = False
+    starts_program: bool = False
+    last_start: LastStart | None = None
     prepare_only_checks: bool = False
     has_lasting_switches: bool = False
     supervision: Supervision | None = None
@@ -204,6 +211,8 @@ class Declaration:
             restarts=callbacks.restarts,
             lacks_restart=callbacks.installs and not (callbacks.restarts or role.has_own_program),
             asks_version=role.asks_version,
+            relies_on_probes=role.relies_on_probes,
+            starts_program=role.starts_program,
             prepares=callbacks.prepares,
             prepare_only_checks=role.prepare_only_checks,
             turn_wait_ms=turn_wait_ms,
@@ -217,7 +226,7 @@ class Declaration:
         state = ports.disk.load()
         if state.store and state.store == place_of(settings.moved_from):
             state = replace(state, store="")
-        return NodeCore(
+        core = NodeCore(
             config=config,
             lock=MastershipConfig(len(ports.locks), settings.lock_ttl_s, self.mode.has_cluster),
             initial_state=state,
@@ -229,6 +238,8 @@ class Declaration:
             gossiping=gossiping,
             complete_record=with_missing_fields,
         )
+        core.membership.process = replace(core.membership.process, last_start=role.last_start)
+        return core
 
     async def _gossip_config(self, transport: Transport | None) -> GossipConfig | None:
         if transport is None:

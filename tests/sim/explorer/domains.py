@@ -178,7 +178,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Member.id, Member.joined_at_ms, Member.changed_at_ms, Member.health_since_ms,
         Profile.address, Profile.gossip, Profile.loopback, Profile.zone, Profile.labels,
         Profile.taken_gossip, Profile.reports_probes, Profile.asks_version, Profile.lacks_restart,
-        Profile.turn_wait_ms,
+        Profile.turn_wait_ms, Profile.relies_on_probes, Profile.starts_program,
         Profile.collections, Profile.prepares, Profile.installs_by_hand, Profile.catches_up,
         PersistedState.newest_release, Membership.wants_snapshot, Membership.snapshot,
         Membership.snapshot_s, Registration.unreadable, Profile.reversible, Profile.backlogs,
