@@ -240,7 +240,7 @@ async def _get(client: ClientSession, url: str) -> bytes:
 
 
 async def _first_question(client: ClientSession, member: Node, port: int) -> tuple[float, float]:
-    """Ask the node of an application for its status, and the application itself meanwhile.
+    """Ask an application's node for the acting version, and the application itself meanwhile.
 
     Returns:
         The milliseconds until the node has answered, and those of the slowest request.
@@ -251,7 +251,7 @@ async def _first_question(client: ClientSession, member: Node, port: int) -> tup
             snapshot = (await member.operations.report()).snapshot
             address = snapshot.members[f"web-{port}"].address if snapshot is not None else ""
     began_s, slowest_s = time.monotonic(), 0.0
-    question = asyncio.create_task(_get(client, f"{address}/v1/node"))
+    question = asyncio.create_task(_get(client, f"{address}/v1/acting"))
     while not question.done():
         sent_s = time.monotonic()
         await _get(client, f"http://127.0.0.1:{port}/")

@@ -279,8 +279,8 @@ class Settings:
         str,
         about(
             HTTP,
-            "Token that requests need to change anything. If the interface is not on loopback, all"
-            " requests need it.",
+            "Token that requests need, except for probes. On loopback, the acting version and the"
+            " metrics need none either, and commands of the node's user find it by themselves.",
             secret=True,
         ),
     ] = field(default="", repr=False)

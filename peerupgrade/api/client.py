@@ -15,9 +15,11 @@ import msgspec
 from peerupgrade import errors
 from peerupgrade.api.certificates import client_context
 from peerupgrade.api.declare import JSON, Endpoint
+from peerupgrade.api.discovery import find_at
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.exchange import exchange
 from peerupgrade.api.structs.base import Error
+from peerupgrade.api.tokens import Scope
 from peerupgrade.base.reading import bounded
 from peerupgrade.base.reading.texts import check_visible
 from peerupgrade.base.wording.foreign_text import to_json
@@ -63,7 +65,7 @@ class Client(Contract):
 
     Args:
         url: URL of the node; `http://` is optional.
-        token: token of the node; not needed to read from a node on loopback.
+        token: token of the node; not needed to read from a node of this user on this machine.
         certificate: path of the node's certificate, which is trusted whatever name it has. Default:
             any certificate for the host that the system trusts.
         client_certificate: path of a certificate with its key, if the node asks clients for one.
@@ -125,11 +127,14 @@ class Client(Contract):
     ) -> AsyncGenerator[tuple[int, AsyncIterator[bytes]]]:
         check_visible("the URL of the node", self.url)
         check_visible("the token", self.token)
-        url = self._split_url()
+        url, token = self._split_url(self.url), self.token
+        # A change keeps the given token, because its name goes into the history.
+        if endpoint.scope in (Scope.LOCAL, Scope.READ) and (local := find_at(self.url)):
+            url, token = self._split_url(local.url), local.token or token
         path, body = endpoint.path, b""
         headers = [("Host", url.netloc.rpartition("@")[2]), ("Connection", "close")]
-        if self.token:
-            headers.append(("Authorization", f"Bearer {self.token}"))
+        if token:
+            headers.append(("Authorization", f"Bearer {token}"))
         if endpoint.method == "POST":
             body = to_json(request)
             headers += [("Content-Type", JSON), ("Content-Length", str(len(body)))]
@@ -153,9 +158,9 @@ class Client(Contract):
         except (OSError, h11.ProtocolError) as error:  # TimeoutError is an OSError
             raise self._unreachable(error) from error
 
-    def _split_url(self) -> SplitResult:
+    def _split_url(self, text: str) -> SplitResult:
         try:
-            url = urlsplit(self.url if "://" in self.url else f"http://{self.url}")
+            url = urlsplit(text if "://" in text else f"http://{text}")
             usable = url.scheme in ("http", "https") and url.hostname and url.port != 0
             usable = usable and url.netloc.isascii()
         except ValueError:  # the port is not a number

@@ -17,6 +17,7 @@ from __future__ import annotations
 import os
 import stat
 import tempfile
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -74,7 +75,7 @@ def publish(
     # Names cannot contain "@", so two nodes never get the same file.
     file = f"{name}@{cluster}.json"
     other = _read(_private_directory() / file)
-    if other is not None and other.pid != os.getpid() and _is_running(other):
+    if other is not None and other.pid != os.getpid() and is_running(other):
         return None  # the cluster decides which of the two keeps the name
     if certificate:
         certificate = str(Path(certificate).absolute())
@@ -122,7 +123,7 @@ def find_in_unit() -> list[Running]:
 def _find_in(*directories: Path) -> list[Running]:
     paths = {path for place in directories for path in _files(place)}
     read = map(_read, paths)
-    nodes = [running for running in read if running is not None and _is_running(running)]
+    nodes = [running for running in read if running is not None and is_running(running)]
     return sorted(nodes, key=lambda node: (natural_key(node.cluster), natural_key(node.name)))
 
 
@@ -134,6 +135,20 @@ def find_reachable() -> list[Running]:
         for node in find()
         if may_be_same(node.namespace, here) or not is_loopback(urlsplit(node.url).hostname or "")
     ]
+
+
+def find_at(url: str) -> Running | None:
+    """Return the node of this user that a URL means, if it runs on this machine.
+
+    Send its token only to its own `url`: at another address of localhost, the same port may belong
+    to a stranger.
+    """
+    wanted = (url if "://" in url else f"http://{url}").rstrip("/")
+    hosts = ("localhost", "127.0.0.1", "[::1]")
+    meant = {wanted.replace("http://localhost:", f"http://{host}:") for host in hosts}
+    with suppress(ConfigError):  # the directory is not private, so no node uses it
+        return next((node for node in find_reachable() if node.url in meant), None)
+    return None
 
 
 def is_published(path: Path) -> bool:
@@ -195,7 +210,7 @@ def _read(path: Path) -> Running | None:
         return None
 
 
-def _is_running(running: Running) -> bool:
+def is_running(running: Running) -> bool:
     """True if a node's process still runs, and its id was not reused by another process."""
     try:
         os.kill(running.pid, 0)
@@ -205,7 +220,7 @@ def _is_running(running: Running) -> bool:
 
 
 def _started(pid: int) -> str:
-    """Return when a process was started, in clock ticks since boot; "" on systems without /proc.
+    """Return a process's start in clock ticks since boot; "" if it has ended, or without /proc.
 
     The time of day would not do: it is wrong after the clock was set.
     """
@@ -213,4 +228,6 @@ def _started(pid: int) -> str:
         status = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
     except OSError:
         return ""
-    return status.rpartition(")")[2].split()[19]  # the name of the program may contain blanks
+    fields = status.rpartition(")")[2].split()  # the name of the program may contain blanks
+    # A zombie has closed its port, which another program may have taken.
+    return "" if fields[0] == "Z" else fields[19]

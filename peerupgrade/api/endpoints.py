@@ -45,9 +45,12 @@ class NodeOperations:
         NoParameters,
         str,
         "Export metrics in the text format of Prometheus.",
+        scope=Scope.LOCAL,
         media_type=_METRICS,
     )
-    openapi = Get("/openapi.json", NoParameters, dict[str, Any], "Describe this API.")
+    openapi = Get(
+        "/openapi.json", NoParameters, dict[str, Any], "Describe this API.", scope=Scope.LOCAL
+    )
     node = Get("/v1/node", NoParameters, status.NodeInfo, "Show the answering node.")
     output = Get(
         "/v1/output",
@@ -114,7 +117,9 @@ class PageOperations:
         "/v1/board",
         NoParameters,
         Board,
-        "Follow the state of the whole cluster: first everything, then what has changed.",
+        "Follow the state of the whole cluster: first everything, then what has changed. Without a"
+        " token, its notes and reasons are left out.",
+        scope=Scope.LOCAL,
     )
 
 
@@ -146,6 +151,7 @@ class ClusterOperations:
         requests.NewerRecord,
         status.Acting,
         "Show the acting version, or wait for the next change.",
+        scope=Scope.LOCAL,
         is_slow=True,
     )
     hold = Post("/v1/hold", requests.SetHold, status.ClusterRecord, "Hold back the acting version.")
@@ -179,6 +185,7 @@ class MemberOperations:
         requests.Versions,
         Deployment,
         "Check whether a node with a version would be admitted.",
+        scope=Scope.LOCAL,
     )
     exclude = Post(
         "/v1/exclude",

@@ -36,7 +36,7 @@ async def exporting(
 
     async def metrics(request: web.Request) -> web.Response:
         try:
-            guard.check(request, Scope.PUBLIC if is_public else Scope.READ)
+            guard.check(request, Scope.PUBLIC if is_public else Scope.LOCAL)
         except HttpError as error:
             if error.status == 429:
                 raise

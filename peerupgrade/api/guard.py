@@ -1,9 +1,10 @@
 """Access control for the HTTP API, and the conversion of errors to JSON responses.
 
-Theory of operation: a node on loopback answers every local program, but not web pages in a local
-browser. A page cannot forge two headers: `Host` has the name of its own site, even if that name
-resolves to this machine, and `Origin` tells where a POST comes from. Behind a proxy, `Host` has the
-name of the proxy. So a node on loopback accepts any name together with a token.
+Theory of operation: almost any answer may quote what a failed program has printed, so it needs a
+token. A node on loopback gives the few others to every local program, but not to web pages in a
+local browser. A page cannot forge two headers: `Host` has the name of its own site, even if that
+name resolves to this machine, and `Origin` tells where a POST comes from. Behind a proxy, `Host`
+has the name of the proxy. So a node on loopback accepts any name together with a token.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class Guard:
     """Decides whether an HTTP request to a node is allowed.
 
     A request is refused if its token is insufficient, if it comes from another site's web page, or
-    if its client sends too many requests. Without any `tokens`, all changes are refused.
+    if its client sends too many requests. Without any `tokens`, all that needs one is refused.
     `loopback` says that only this machine can reach the server.
     """
 
@@ -74,7 +75,7 @@ class Guard:
         if token is None:
             if self._loopback:
                 _check_host(request)
-            if scope is Scope.PUBLIC or (self._loopback and scope is Scope.READ):
+            if scope is Scope.PUBLIC or (self._loopback and scope is Scope.LOCAL):
                 return None
             raise _no_token(request, self._tokens)
         self._limits.add_known(request.remote or "", time.monotonic())
@@ -138,7 +139,7 @@ def _no_token(request: web.Request, tokens: Sequence[Token]) -> HttpError:
     if not tokens:
         return HttpError(
             403,
-            "this node has no token, so it accepts no commands",
+            "this node has no token, so it refuses all that needs one",
             "start it with PEERUPGRADE_TOKEN or --token-file",
         )
     return HttpError(

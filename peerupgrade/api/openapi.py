@@ -61,7 +61,7 @@ def _operation(
         "responses": _responses(endpoint, refs),
     }
     if endpoint.scope not in (Scope.PAGE, Scope.PUBLIC):
-        described["security"] = [{"token": []}, *([{}] if endpoint.scope is Scope.READ else [])]
+        described["security"] = [{"token": []}, *([{}] if endpoint.scope is Scope.LOCAL else [])]
     schema = components[endpoint.request.__name__]
     if endpoint.method == "POST":
         content = {JSON: {"schema": refs[endpoint.request]}}

@@ -20,6 +20,7 @@ from peerupgrade.api.endpoints import ENDPOINTS, Contract
 from peerupgrade.api.guard import Guard, HttpError, errors_as_json
 from peerupgrade.api.listener import Listener, open_listener
 from peerupgrade.api.node_view import NodeView
+from peerupgrade.api.outline import outline
 from peerupgrade.api.routes import HANDLERS, Handlers
 from peerupgrade.api.structs.base import TEXT_MAX
 from peerupgrade.api.structs.status import Probe
@@ -38,8 +39,8 @@ _REDIRECTS = {"/": "ui", "/ui/": "../ui", "/guide/": "../guide"}
 def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.Application:
     """Build the aiohttp application that serves the HTTP API of one node.
 
-    One of the `tokens` is required for changes. Unless only this machine can reach the server
-    (`loopback`), it is also required for everything else but probes and static pages.
+    One of the `tokens` is required for everything but probes and static pages. If only this machine
+    can reach the server (`loopback`), the endpoints with the scope `LOCAL` need none either.
     """
     handlers, guard = Handlers(view), Guard(tokens, loopback=loopback)
     slow: set[asyncio.Task[object]] = set()  # these requests would delay the shutdown
@@ -50,7 +51,7 @@ def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.App
 
         async def respond(request: web.Request) -> web.StreamResponse:
             token = guard.check(request, endpoint.scope)
-            name, scope = (token.name, token.scope) if token else ("", Scope.READ)
+            name = token.name if token else ""
             parameters = _signed(await _read_parameters(request, endpoint), name)
             task = asyncio.current_task()
             assert task is not None
@@ -58,7 +59,7 @@ def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.App
                 slow.add(task)
             try:
                 if isinstance(endpoint, Stream):
-                    return await _send_events(request, scope, handler(handlers, parameters))
+                    return await _send_events(request, token, handler(handlers, parameters))
                 return await _send(endpoint, handler(handlers, parameters))
             finally:
                 slow.discard(task)
@@ -159,13 +160,13 @@ async def _send(
 
 
 async def _send_events(
-    request: web.Request, scope: Scope, events: AsyncGenerator[Any]
+    request: web.Request, token: Token | None, events: AsyncGenerator[Any]
 ) -> web.StreamResponse:
     headers = {
         "Content-Type": Stream.media_type,
         "X-Accel-Buffering": "no",
         # All viewers of the live page get the same events, so this tells each what it may do.
-        "Peerupgrade-Scope": scope.name.lower(),
+        "Peerupgrade-Scope": (token.scope if token else Scope.READ).name.lower(),
     }
     response = web.StreamResponse(headers=headers)
     await response.prepare(request)
@@ -173,8 +174,9 @@ async def _send_events(
         async with aclosing(events), asyncio.TaskGroup() as group:
             keep_alive = group.create_task(_keep_alive(response))
             async for event in events:
+                shown = event if token else outline(event)
                 # The JSON has no line breaks, so one `data` line is enough.
-                await response.write(b"data: " + to_json(event) + b"\n\n")
+                await response.write(b"data: " + to_json(shown) + b"\n\n")
             keep_alive.cancel()
     except* ConnectionResetError:
         pass  # the client has disconnected

@@ -16,8 +16,11 @@ class Scope(Enum):
 
     PAGE = "No token needed: it says nothing about the cluster."
     PUBLIC = "No token needed."
-    READ = "Token needed unless the node listens on loopback."
-    OPERATE = "Token needed."  # also for endpoints that are expensive for the node
+    LOCAL = "Token needed unless the node listens on loopback."  # it quotes no program
+    READ = "Token needed."
+    OPERATE = (
+        "Token with the scope operate needed."  # also for endpoints that are expensive for the node
+    )
     ADMIN = "Token with the scope admin needed."  # for changes that cannot be taken back
 
     def includes(self, other: Scope) -> bool:

@@ -210,7 +210,7 @@ async def test_commands_need_only_the_store(platform):
     page = await peerupgrade("ui", "--store", platform.store.url, BROWSER="true")
     try:
         url = re.search(r"http://\S+(?=/ui)", (await page.stdout.readline()).decode())[0]
-        assert (await Client(url).cluster()).member_count == 0
+        assert (await Client(url).acting()).acting is not None
     finally:
         page.terminate()
         await page.communicate()

@@ -4,10 +4,11 @@ import asyncio
 import json
 import signal
 import sys
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import pytest
 
+from peerupgrade.api.discovery import find_at
 from peerupgrade.cli import main
 from peerupgrade.errors import ExitCode
 from tests.support.waiting import eventually
@@ -84,7 +85,8 @@ async def fail_startup(agents, settings):
 
 def first_board(address):
     """Return the headline that the live page gets first."""
-    with urlopen(f"{address}/v1/board", timeout=60) as stream:
+    headers = {"Authorization": f"Bearer {find_at(address).token}"}
+    with urlopen(Request(f"{address}/v1/board", headers=headers), timeout=60) as stream:
         line = next(line for line in stream if b'"headline"' in line)
     return json.loads(line.removeprefix(b"data:"))["headline"]["shown_text"]
 

@@ -1,14 +1,23 @@
-"""What a client of the store can and cannot do to real agents."""
+"""What a client of the store, or a local user, can and cannot do to real agents."""
 
 import asyncio
+import os
+import signal
+from asyncio.subprocess import PIPE
+from contextlib import asynccontextmanager
+from urllib.parse import urlsplit
 
 import pytest
-from aiohttp import web
+from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestServer
 from redis.asyncio import Redis
 
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.errors import ExitCode
+from peerupgrade.api.client import Client
+from peerupgrade.api.discovery import find
+from peerupgrade.api.endpoints import ENDPOINTS
+from peerupgrade.cli.options.any_node import AnyNodeClient
+from peerupgrade.errors import ExitCode, UnavailableError
 from tests.support.system import is_alive
 from tests.support.waiting import eventually, until
 
@@ -88,7 +97,9 @@ async def test_damaged_notes_and_history_end_no_agent(agents, store):
     assert agents.running["n1"].poll() is None
 
 
-async def test_the_logs_of_a_member_are_asked_for_at_its_stored_address(agents, store, monkeypatch):
+@asynccontextmanager
+async def stranger(port=None):
+    """Yield the URL of a server that is no node, and the tokens that it receives."""
     received = []
 
     async def receive(request):
@@ -97,10 +108,61 @@ async def test_the_logs_of_a_member_are_asked_for_at_its_stored_address(agents, 
 
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", receive)
-    async with TestServer(app) as other:
-        await agents.form("n1", address=str(other.make_url("")))
+    async with TestServer(app, port=port) as other:
+        yield str(other.make_url("")), received
+
+
+async def test_no_page_quotes_a_program_without_a_token(agents):
+    version, said = agents.directory / "n1.version", "XX00123456789"
+    await agents.form(
+        "n1",
+        run=f"sh -c 'grep -q 1.0 {version} && exec sleep 600; echo {said}; exit 1'",
+        install_command=f"sh -c 'echo {{version}} >{version}; echo {said}'",
+        verify_command="true",
+    )
+    await agents.ask("n1", "upgrade", "start", "2.0", "--on-unhealthy", "pause", "--wait")
+    (node,) = find()
+    async with ClientSession(node.url) as http:
+
+        async def page(path, headers=None):
+            async with http.get(path, headers=headers) as response:
+                is_stream = response.content_type == "text/event-stream"
+                return await (response.content.readline() if is_stream else response.read())
+
+        assert said.encode() in await page("/v1/board", {"Authorization": f"Bearer {node.token}"})
+        assert b'"installed":"2.0"' in await page("/v1/board")
+        paths = [one.path for one in ENDPOINTS if one.method == "GET"]
+        assert [path for path in paths if said.encode() in await page(path)] == []
+    # The node's own user needs no token, however the node is named.
+    for url in (node.url, node.url.replace("http://127.0.0.1", "localhost")):
+        assert said in str(await Client(url, "of another cluster").why())
+    assert said in str(await agents.ask(node.url.replace("127.0.0.1", "localhost"), "why"))
+
+
+async def test_no_token_goes_to_the_port_of_a_node_that_has_ended(agents):
+    await agents.form("n1")
+    (node,) = find()
+    client = AnyNodeClient([node], "t" * 32)
+    await client.cluster()
+    os.kill(node.pid, signal.SIGKILL)
+    await until(lambda: not find())  # even before its parent has waited for it
+    agents.running["n1"].wait(timeout=60)
+    async with stranger(urlsplit(node.url).port) as (_, received):
+        with pytest.raises(UnavailableError, match="its process has ended"):
+            await client.cluster()
+    assert received == []
+
+
+async def test_the_token_goes_to_a_stored_address_only_if_it_is_named(agents, store, monkeypatch):
+    async def run(*words):
+        process = await asyncio.create_subprocess_exec(*agents.command, *words, stderr=PIPE)
+        return " ".join((await process.communicate())[1].decode().split())
+
+    async with stranger() as (url, received):
+        await agents.form("n1", address=url)
         monkeypatch.setenv("XDG_RUNTIME_DIR", str(agents.directory))  # as on another machine
         monkeypatch.setenv("PEERUPGRADE_TOKEN", "t" * 32)
-        words = ("upgrade", "logs", "n1", "--store", store.url)
-        await (await asyncio.create_subprocess_exec(*agents.command, *words)).wait()
+        said = await run("upgrade", "logs", "n1", "--store", store.url)
+        assert received == []
+        await run(*said.rpartition("name it: peerupgrade ")[2].split())
     assert set(received) == {f"Bearer {'t' * 32}"}

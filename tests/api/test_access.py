@@ -49,20 +49,20 @@ async def test_commands_trust_only_the_certificate_of_their_node(tmp_path):
     async with serving(FakeNode(), (), ServerCertificate(node, str(tmp_path / "node.key"))) as url:
         assert url.startswith("https://127.0.0.1:")
         client = peerupgrade.Client(url, certificate=node)
-        assert (await client.cluster()).acting == "1.0"
+        assert (await client.acting()).acting == "1.0"
         for stranger in (peerupgrade.Client(url), peerupgrade.Client(url, certificate=other)):
             with pytest.raises(peerupgrade.UnavailableError, match="has no certificate that"):
-                await stranger.cluster()
+                await stranger.acting()
 
 
 async def test_a_renewed_certificate_is_used_without_a_restart(tmp_path):
     write_certificate(tmp_path, "node")
     path = str(tmp_path / "node.pem")
     async with serving(FakeNode(), (), ServerCertificate(path, str(tmp_path / "node.key"))) as url:
-        await peerupgrade.Client(url, certificate=path).cluster()
+        await peerupgrade.Client(url, certificate=path).acting()
         (tmp_path / "node.pem").write_text("it is being written")
         await asyncio.to_thread(write_certificate, tmp_path, "node")
-        await peerupgrade.Client(url, certificate=path).cluster()
+        await peerupgrade.Client(url, certificate=path).acting()
 
 
 async def test_clients_need_a_certificate_if_the_node_asks_for_one(tmp_path):
@@ -74,9 +74,9 @@ async def test_clients_need_a_certificate_if_the_node_asks_for_one(tmp_path):
     async with serving(FakeNode(), (), ServerCertificate(*files)) as url:
         own = str(tmp_path / "ann.both")
         client = peerupgrade.Client(url, certificate=node, client_certificate=own)
-        assert (await client.cluster()).acting == "1.0"
+        assert (await client.acting()).acting == "1.0"
         with pytest.raises(peerupgrade.UnavailableError):
-            await peerupgrade.Client(url, certificate=node).cluster()
+            await peerupgrade.Client(url, certificate=node).acting()
 
 
 async def test_unusable_files_are_named(tmp_path):

@@ -95,7 +95,7 @@ async def test_a_probe_that_fails_is_a_response(client, node):
 
 async def test_events_are_streamed_until_the_node_stops(node):
     with serving(node) as (url, loop):
-        events = peerupgrade.Client(url).events()
+        events = peerupgrade.Client(url, "secret").events()
         assert (await anext(events)).event == "watching"
         while not node.streams:
             await asyncio.sleep(0.01)

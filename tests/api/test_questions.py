@@ -19,7 +19,7 @@ from fake_node import (
     event,
     tokens,
 )
-from http_calls import asking, call
+from http_calls import BEARER, asking, call
 
 from peerupgrade.api import server
 from peerupgrade.api.server import _SHUTDOWN_S, HttpServer
@@ -367,7 +367,7 @@ async def next_event(response):
 
 async def test_events_begin_with_the_present_state():
     node = FakeNode()
-    async with asking(node) as client, client.get("/v1/events") as response:
+    async with asking(node) as client, client.get("/v1/events", headers=BEARER) as response:
         assert response.content_type == "text/event-stream"
         first = await next_event(response)
         assert (first["event"], first["detail"]) == ("watching", "acting at 1.0")
@@ -392,7 +392,7 @@ async def test_an_idle_stream_is_kept_alive_until_its_client_leaves(monkeypatch)
     monkeypatch.setattr(server, "KEEP_ALIVE_S", 0.02)
     node = FakeNode()
     async with asking(node) as client:
-        async with client.get("/v1/events") as response:
+        async with client.get("/v1/events", headers=BEARER) as response:
             await next_event(response)
             assert await asyncio.wait_for(response.content.readline(), 120) == b": keep-alive\n"
             assert len(node.streams) == 1
@@ -408,7 +408,7 @@ async def test_stopping_ends_streams_and_long_polls_at_once():
     url = await server.start()
     async with aiohttp.ClientSession(url) as client:
         poll = asyncio.create_task(client.get("/v1/acting?wait=12"))
-        async with client.get("/v1/events") as response:
+        async with client.get("/v1/events", headers=BEARER) as response:
             await next_event(response)
             began_s = time.monotonic()
             await server.stop()

@@ -17,7 +17,8 @@ pytestmark = pytest.mark.asyncio
 
 # --- who may ask ----------------------------------------------------------------------------------
 
-# loopback, the node's token, the client's header -> status of probes, questions, commands
+LOCAL = ("/metrics", "/openapi.json", "/v1/acting", "/v1/board", "/v1/can-deploy")
+# loopback, the node's token, the client's header -> status of probes, of LOCAL, and of the rest
 ACCESS = [
     (True, "secret", None, (200, 200, 401)),
     (True, "secret", "Bearer wrong", (200, 200, 401)),
@@ -41,7 +42,9 @@ async def test_every_route_asks_for_the_token_where_it_is_needed(loopback, token
     probe, question, command = expected
     headers = {} if header is None else {"Authorization": header}
     wanted = [("GET", path, None, probe) for path in PUBLIC]
-    wanted += [("GET", path, None, question) for path in QUESTIONS]
+    wanted += [
+        ("GET", path, None, question if path.startswith(LOCAL) else command) for path in QUESTIONS
+    ]
     # With the token, this request gets as far as finding that the node has no such collection.
     answers = {"/v1/data/rehearse": 404} if command == 200 else {}
     wanted += [("POST", path, body, answers.get(path, command)) for path, body in COMMANDS.items()]
@@ -104,7 +107,7 @@ async def test_without_a_token_the_answer_has_a_hint():
 )
 async def test_a_rebound_name_reaches_nothing_on_loopback(host, expected):
     async with asking(FakeNode()) as client:
-        for path in ("/v1/node", "/livez"):
+        for path in ("/v1/acting", "/livez"):
             status, _ = await call(client, path, headers={"Host": host})
             assert status == expected
 
@@ -114,7 +117,7 @@ async def test_a_proxy_may_have_any_name_with_a_token():
         for name in ("evil.example", "127.0.0.1"):
             wrong = {"Authorization": "Bearer wrong", "Host": name}
             expected = 200 if name == "127.0.0.1" else 403
-            assert (await call(client, "/v1/node", headers=wrong))[0] == expected
+            assert (await call(client, "/v1/acting", headers=wrong))[0] == expected
         status, _ = await call(client, "/v1/node", headers={**BEARER, "Host": "evil.example"})
     assert status == 200
 
@@ -323,7 +326,7 @@ async def test_the_server_tells_the_address_that_it_really_has(listen, base):
             status, _ = await call(client, "/v1/node", headers=BEARER)
             assert status == 200
             # Whether it is on loopback is told from where it listens.
-            status, _ = await call(client, "/v1/node", headers={})
+            status, _ = await call(client, "/v1/acting", headers={})
             assert status == (401 if listen.startswith(("0.", "[::]")) else 200)
     finally:
         await server.stop()

@@ -495,8 +495,9 @@ class _Agent(_Running):
         found = self._published()
         if found is None:
             return None
+        headers = {"Authorization": f"Bearer {found['token']}"}
         try:
-            async with session.get(f"{found['url']}/v1/node") as answer:
+            async with session.get(f"{found['url']}/v1/node", headers=headers) as answer:
                 return await answer.json()
         except (OSError, ValueError, TimeoutError, aiohttp.ClientError):
             return None

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from peerupgrade.api.discovery import publish
 from tests.api.fake_node import FakeNode, serving
 
 ROLLOUTS, TURNS = 100, 98
@@ -26,7 +27,8 @@ def test_deploys_are_found_however_far_back_they_lie(run, count):
     jsonschema_rs = pytest.importorskip("jsonschema_rs")
     node = FakeNode()
     node.entries = full_history()
-    with serving(node, token="") as (url, _):
+    with serving(node) as (url, _):
+        publish("blue", "n1", url, "secret")
         code, out, _ = run("history", "--deploys", "--json", "--count", str(count), "--server", url)
     found = json.loads(out)
     jsonschema_rs.validate(json.loads(run("schema", "history", "deploys")[1]), found)

@@ -426,7 +426,8 @@ def tell(node, loop, *events):
         loop.call_soon_threadsafe(node.streams[0].put_nowait, one)
 
 
-def test_watch_prints_one_line_for_each_event_until_interrupted():
+def test_watch_prints_one_line_for_each_event_until_interrupted(monkeypatch):
+    monkeypatch.setenv("PEERUPGRADE_TOKEN", "secret")
     node = FakeNode()
     with serving(node) as (url, loop), Watching("--server", url) as watching:
         assert " n1: The cluster acts at 1.0. " in watching.line()
@@ -436,7 +437,8 @@ def test_watch_prints_one_line_for_each_event_until_interrupted():
         assert watching.process.stderr.read() == ""
 
 
-def test_watch_reconnects_and_reports_it_once():
+def test_watch_reconnects_and_reports_it_once(monkeypatch):
+    monkeypatch.setenv("PEERUPGRADE_TOKEN", "secret")
     node = FakeNode()
     with contextlib.ExitStack() as first:
         url, _ = first.enter_context(serving(FakeNode()))

@@ -43,6 +43,7 @@ def interrupted(process):
 
 
 def test_while_nothing_happens(monkeypatch):
+    monkeypatch.setenv("PEERUPGRADE_TOKEN", "secret")
     monkeypatch.setattr(server, "KEEP_ALIVE_S", 600.0)
     with serving(FakeNode()) as (url, _):
         command = [sys.executable, "-c", WITH_ANOTHER_THREAD, "watch", "--server", url]

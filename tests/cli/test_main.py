@@ -222,10 +222,10 @@ def test_a_server_is_named_by_flag_or_environment(run, node, monkeypatch):
     far.node_status = replace(far.node_status, name="far")
     with serving(far) as (url, _):
         monkeypatch.setenv("PEERUPGRADE_SERVER", url)
+        assert run("status")[0] == ExitCode.USAGE  # its token is in no file
+        monkeypatch.setenv("PEERUPGRADE_TOKEN", "secret")
         _, out, _ = run("status", "-o", "json")
         assert json.loads(out)["answered_by"] == "far"
-        assert run("release")[0] == ExitCode.USAGE  # its token is in no file
-        monkeypatch.setenv("PEERUPGRADE_TOKEN", "secret")
         assert run("release", "--by", "ann")[0] == 0
         monkeypatch.setenv("PEERUPGRADE_SERVER", "http://127.0.0.1:1")
         assert run("status", "--server", url)[0] == 0

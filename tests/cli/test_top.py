@@ -83,7 +83,8 @@ def test_without_a_terminal_it_is_the_status(node, run):
     ("end", "code"),
     [(b"xq", ExitCode.OK), (signal.SIGINT, ExitCode.OK), (signal.SIGTERM, -signal.SIGTERM)],
 )
-def test_a_key_or_a_signal_ends_it_and_restores_the_terminal(end, code):
+def test_a_key_or_a_signal_ends_it_and_restores_the_terminal(end, code, monkeypatch):
+    monkeypatch.setenv("PEERUPGRADE_TOKEN", "secret")
     with serving(FakeNode()) as (url, _):
         ours, theirs = pty.openpty()
         modes = termios.tcgetattr(ours)

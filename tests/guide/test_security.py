@@ -56,7 +56,7 @@ TESTS = {
         "agent/test_notification_senders.py::test_free_text_reaches_a_command_only_as_a_variable",
     ),
     "`upgrade logs` sends": (
-        "acceptance/test_security.py::test_the_logs_of_a_member_are_asked_for_at_its_stored_address",
+        "acceptance/test_security.py::test_the_token_goes_to_a_stored_address_only_if_it_is_named",
     ),
     "If the cluster record is damaged": (_DAMAGED,),
     "As in an outage of the store": (
@@ -66,6 +66,10 @@ TESTS = {
         "acceptance/test_security.py::test_damaged_notes_and_history_end_no_agent",
     ),
     "Every change through the HTTP interface": (_ROUTES,),
+    "Without verified TLS": (
+        "acceptance/test_security.py::test_the_token_goes_to_a_stored_address_only_if_it_is_named",
+        "acceptance/test_security.py::test_no_token_goes_to_the_port_of_a_node_that_has_ended",
+    ),
     "Each token in the setting": (_SCOPES,),
     "`read` allows": (_SCOPES, _NEEDS),
     "`operate` also allows": (_SCOPES, _NEEDS),
@@ -86,7 +90,10 @@ TESTS = {
         "contract/test_gossip_key.py::test_a_node_follows_one_that_came_first_to_a_wiped_store",
     ),
     "If that is too many people": (_KEYRING,),
-    "Every user of the machine can look": (_ROUTES,),
+    "Without a token, a node on loopback": (
+        _ROUTES,
+        "acceptance/test_security.py::test_no_page_quotes_a_program_without_a_token",
+    ),
     "The user who runs the node": (
         "api/test_discovery.py::test_only_the_user_can_read_the_token",
         "guide/test_security.py::test_a_node_on_loopback_makes_a_token_for_admins",

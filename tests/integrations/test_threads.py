@@ -121,7 +121,7 @@ writers = [gevent.spawn(node.run_sync, notes.put(str(key), key)) for key in rang
 gevent.joinall(writers, raise_error=True)
 node.installed_changed("2.0")
 node.run_sync(node.wait_migrated("2.0"))
-answer = urllib.request.urlopen(node._internals.served.url + "/v1/node")
+answer = urllib.request.urlopen(node._internals.served.url + "/v1/acting")
 print(loops, asyncio.run(notes.get("49")).value, answer.status)
 node.stop_thread()
 """

@@ -27,7 +27,7 @@ class Slow:
 
 def ask(url):
     try:
-        with urllib.request.urlopen(url + "/v1/node", timeout=60) as answer:
+        with urllib.request.urlopen(url + "/v1/acting", timeout=60) as answer:
             return answer.status
     except OSError:
         return "no connection"

@@ -14,7 +14,10 @@ from peerupgrade.adapters.stdout import has_reader
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find_reachable
 from peerupgrade.api.structs.status import Output
+from peerupgrade.base.reading.texts import visible_variable
+from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.cli.declare import command
+from peerupgrade.cli.options.any_node import AnyNodeClient
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, choose, next_poll, node_at
 from peerupgrade.cli.terminal.show import Outage, print_message
@@ -42,7 +45,8 @@ async def logs(
     """Show what the program of a node and the steps of its upgrades have printed.
 
     Any node can be asked about any other. A node on another machine must listen on an
-    address that this one reaches. The newest 2,000 lines are kept.
+    address that this one reaches; unless it has a certificate, name that address with --server.
+    The newest 2,000 lines are kept.
 
     Examples:
         peerupgrade upgrade logs n2
@@ -83,12 +87,13 @@ async def _client_of(name: str, target: Target) -> Client:
 
     Raises:
         NotFoundError: There is no such member, or it serves no HTTP.
-        UnavailableError: It listens on the loopback interface of another machine.
+        UnavailableError: It listens on the loopback interface of another machine, or at an address
+            that cannot be verified.
     """
     chosen = choose(target)
     for running in find_reachable():
         if running.name == name and running.cluster == (chosen.cluster or running.cluster):
-            return node_at(running.url).client
+            return AnyNodeClient([running], visible_variable("PEERUPGRADE_TOKEN"))
     if target.server and (await chosen.client.cluster()).answered_by == name:
         return chosen.client  # perhaps through a tunnel, where its own address is useless
     members = (await chosen.client.members()).members
@@ -101,6 +106,15 @@ async def _client_of(name: str, target: Target) -> Client:
         raise UnavailableError(
             f"{name} runs on another machine, where its address is {plain(named.address)}",
             hint=_remote_hint(name),
+        )
+    # Any program may have taken the port of a dead node, and only a certificate would show that.
+    if not named.address.startswith("https://"):
+        raise UnavailableError(
+            f"the token is not sent to {plain(named.address)}, because nothing proves that {name}"
+            " listens there",
+            hint=f"run peerupgrade upgrade logs {name} on its machine, as its user; if it is down,"
+            " read output.log in its state directory. If it runs and you trust that address, name"
+            f" it: peerupgrade upgrade logs {name} --server {shell_word(named.address)}",
         )
     return node_at(named.address).client
 

@@ -42,7 +42,7 @@ async def ui(
 
     Every node serves the page at `/ui`. It shows nodes, rollout, shared data and history
     as they change, and can do what the commands do. This command opens it with the
-    node's token, which changes need. With --store, the command itself serves the page,
+    node's token, which details and changes need. With --store, the command itself serves the page,
     until it is interrupted.
 
     For a browser on another machine, --print prints an address that contains the token, so keep
@@ -98,7 +98,9 @@ def _print_address(address: str, *, has_token: bool) -> None:
     if has_token:
         print_message("this address contains the token, so do not share it")
     else:
-        print_message("no token of this node is known here; changes need PEERUPGRADE_TOKEN")
+        print_message(
+            "no token of this node is known here; details and changes need PEERUPGRADE_TOKEN"
+        )
     print(address, flush=True)
 
 

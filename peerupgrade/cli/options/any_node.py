@@ -10,7 +10,7 @@ from typing import Any, Protocol, TypeVar
 from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
 from peerupgrade.api.declare import Endpoint
-from peerupgrade.api.discovery import Running
+from peerupgrade.api.discovery import Running, is_running
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
 
 Q = TypeVar("Q")
@@ -32,6 +32,8 @@ class AnyNodeClient(Client):
     The node is chosen before the first request. Repeating a request elsewhere after a timeout would
     be simpler, but a frozen node could still carry out that command when it wakes.
 
+    Nothing is sent once that node has ended, because a stranger may have taken its port.
+
     `check` is awaited before each request, and may refuse it.
     """
 
@@ -39,7 +41,8 @@ class AnyNodeClient(Client):
         self, nodes: Sequence[Running], token: str = "", check: Check | None = None
     ) -> None:
         self._check = check
-        self._candidates = [client_of(node, token) for node in nodes]
+        self._given_token = token
+        self._candidates = nodes
         self._adopt(self._candidates[0])
 
     async def call(self, endpoint: Endpoint[Any, Q, R], request: Q) -> R:
@@ -57,14 +60,20 @@ class AnyNodeClient(Client):
     async def _prepare(self, endpoint: Endpoint[Any, Any, Any]) -> None:
         if self._check is not None:
             await self._check(is_order=endpoint.is_order)
-        for client in self._candidates if len(self._candidates) > 1 else ():
-            if await _answers(client):
-                self._adopt(client)
+        for node in self._candidates if len(self._candidates) > 1 else ():
+            if await _answers(node):
+                self._adopt(node)
                 break
-        self._candidates = []
+        self._candidates = ()
+        if not is_running(self._node):
+            raise UnavailableError(
+                f"the node at {self.url} does not answer (its process has ended)",
+                hint=f"start {self._node.name} again",
+            )
 
-    def _adopt(self, client: Client) -> None:
-        vars(self).update(vars(client))
+    def _adopt(self, node: Running) -> None:
+        self._node = node
+        vars(self).update(vars(client_of(node, self._given_token)))
 
 
 def client_of(node: Running, token: str = "") -> Client:
@@ -77,10 +86,12 @@ def client_of(node: Running, token: str = "") -> Client:
     )
 
 
-async def _answers(client: Client) -> bool:
+async def _answers(node: Running) -> bool:
+    if not is_running(node):
+        return False
     try:
         async with asyncio.timeout(_ANSWER_S):
-            await client.live()
+            await client_of(node).live()
     except (TimeoutError, UnavailableError):
         return False
     except PeerUpgradeError:

@@ -4,9 +4,10 @@ Annotations are not postponed here, because cyclopts would resolve them in the m
 """
 
 import asyncio
+import os
 import re
 from contextvars import ContextVar
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
 
@@ -15,9 +16,9 @@ from cyclopts import Group, Parameter
 
 from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
-from peerupgrade.api.discovery import Running, directory_of_nodes, find_reachable
+from peerupgrade.api.discovery import Running, directory_of_nodes, find_at, find_reachable
 from peerupgrade.base.reading.texts import variable, visible_variable
-from peerupgrade.cli.options.any_node import AnyNodeClient, client_of
+from peerupgrade.cli.options.any_node import AnyNodeClient
 from peerupgrade.cli.options.common import flag, option
 from peerupgrade.cli.options.other_store import StoreCheck, has_other_address
 from peerupgrade.cli.terminal.remedies import keep_options
@@ -179,8 +180,9 @@ def choose_for_verdict(target: AskedNode) -> ChosenNode:
     visitor = visit_beside(running.store, running.cluster)
     if visitor is None:
         return chosen
-    stand_in = replace(running, url=visitor.client().url, token=visitor.settings.token)
-    client = AnyNodeClient([replace(stand_in, certificate="")], check=chosen.check)
+    url, token = visitor.client().url, visitor.settings.token
+    stand_in = Running(running.cluster, running.name, url, os.getpid(), token)
+    client = AnyNodeClient([stand_in], check=chosen.check)
     return ChosenNode(client, running.cluster, visitor)
 
 
@@ -260,10 +262,8 @@ def _any_of(matching: list[Running], check: StoreCheck | None) -> ChosenNode:
 def node_at(url: str) -> ChosenNode:
     """Return the node at a URL, with its own token if it runs here and no other token is given."""
     token = visible_variable("PEERUPGRADE_TOKEN")
-    if not token:
-        for running in find_reachable():
-            if running.url == url:
-                return ChosenNode(client_of(running), running.cluster)
+    if not token and (running := find_at(url)):
+        return ChosenNode(AnyNodeClient([running]), running.cluster)
     return ChosenNode(Client(url, token, client_certificate=own_certificate()))
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from peerupgrade.core.model.rollout import EndedRollout, TurnStep
 from tests.api.fake_node import OLDER, serving
+from tests.api.http_calls import BEARER
 from tests.api.ui.recording import Replay, halfway, record_rollout
 from tests.core.builders import are_down
 from tests.support.values import replace
@@ -63,7 +64,7 @@ def test_the_patched_page_equals_a_fresh_one_after_every_change_of_a_rollout(ope
 def test_typing_goes_on_while_parts_come_and_go_and_stays_in_its_view(open_page, reports):
     node = Replay(reports[0])
     with serving(node) as (url, loop):
-        page = open_page(f"{url}/ui")
+        page = open_page(f"{url}/ui", extra_http_headers=BEARER)
         page.get_by_label("Find nodes").press("n")
         page.wait_for_selector(show(node, loop, halfway(reports), "later"))
         page.keyboard.press("2")
@@ -102,7 +103,7 @@ def test_it_shows_versions_progress_and_tiles_without_scrolling(open_page, repor
 def test_the_headline_is_not_repeated(open_page, reports):
     node = Replay(reports[0])
     with serving(node) as (url, loop):
-        page = open_page(f"{url}/ui")
+        page = open_page(f"{url}/ui", extra_http_headers=BEARER)
         for code in ("soaking", "step_failed"):
             report, blocker = next(
                 (each, one) for each in reports for one in each.blockers if one.code == code
@@ -125,7 +126,7 @@ def test_it_shows_no_internal_names(open_page, reports):
     node = Replay(replace(report, snapshot=snapshot, liveness=are_down({busy.id})))
     node.entries = [entry]
     with serving(node) as (url, _):
-        page = open_page(f"{url}/ui")
+        page = open_page(f"{url}/ui", extra_http_headers=BEARER)
         assert "step: verify" in page.inner_text(".cells")
         assert "unreachable" in page.inner_text(".details")
         page.click("nav >> text=Rollout")

@@ -12,6 +12,7 @@ from xml.etree import ElementTree as ET
 import pytest
 from aiohttp import ClientSession, web
 from fake_node import AT_2, HOLD, MEMBERS, NOW_MS, OLDER, RECORD, FakeNode, serving
+from http_calls import BEARER
 
 from peerupgrade.api.rollout_picture import COLOURS
 from peerupgrade.api.tokens import Scope, Token
@@ -133,7 +134,7 @@ def test_everybody_can_use_every_view(open_page, node, url, scheme, width):
 
 
 def test_it_shows_changes_as_they_happen(open_page, node, url):
-    page = open_page(f"{url}/ui")
+    page = open_page(f"{url}/ui", extra_http_headers=BEARER)
     page.wait_for_selector("text=Acting version")
     assert "Hold ann@desk" not in text(page)
     node.knows(record=replace(RECORD, hold=HOLD))
@@ -181,7 +182,7 @@ def test_it_shows_the_master_jobs(open_page, node, url):
         MEMBERS[RECORD.master], process=ProcessReport(jobs=("sweep",), runs=(failing,))
     )
     node.knows(members={**MEMBERS, RECORD.master: master})
-    page = open_page(f"{url}/ui")
+    page = open_page(f"{url}/ui", extra_http_headers=BEARER)
     page.wait_for_selector("text=the master job 'sweep' keeps failing")
     cells = page.locator("section.jobs td").all_inner_texts()
     assert cells[:3] + cells[4:] == ["sweep", "failing", RECORD.master, "<b>no route</b>"]
@@ -189,7 +190,7 @@ def test_it_shows_the_master_jobs(open_page, node, url):
 
 
 def test_a_raise_is_drawn(open_page, url):
-    page = open_page(f"{url}/ui#raises")
+    page = open_page(f"{url}/ui#raises", extra_http_headers=BEARER)
     page.wait_for_selector("img.chart")
     page.eval_on_selector("img.chart", "image => image.decode()")  # fails if it cannot be shown
     assert "2 nodes switched to 1.0 in 9.8 ms" in page.get_attribute("img.chart", "alt")
@@ -199,7 +200,9 @@ def test_a_raise_is_drawn(open_page, url):
 @pytest.mark.parametrize(("view", "picture"), [("raises", "chart"), ("rollout", "timeline")])
 def test_pictures_fit_on_a_phone_and_stay_legible(open_page, node, url, view, picture):
     busy(node)
-    page = open_page(f"{url}/ui#{view}", viewport={"width": 390, "height": 844})
+    page = open_page(
+        f"{url}/ui#{view}", viewport={"width": 390, "height": 844}, extra_http_headers=BEARER
+    )
     page.wait_for_selector(f"img.{picture}[src]")
     page.eval_on_selector(f"img.{picture}", "image => image.decode()")
     box = page.query_selector(f"img.{picture}").bounding_box()
@@ -320,7 +323,7 @@ def test_a_failure_among_several_nodes_is_reported_and_repeats_nothing(open_page
 
 
 def test_it_shows_everybody_whom_members_lists(open_page, node, url):
-    page = open_page(f"{url}/ui")
+    page = open_page(f"{url}/ui", extra_http_headers=BEARER)
     page.wait_for_selector("text=n3 was excluded 1 min")
     assert "by ann@desk: disk broken" in text(page)
     assert "n4 west 2.0 - not registered" in text(page)
@@ -343,7 +346,7 @@ def test_a_release_is_not_blamed_for_the_restarts_of_its_predecessor(open_page, 
             core.handle(at_s * 20.0, InstalledChanged(MEMBERS["n1"].installed, RECORD.lowest))
         core.prober.program_changed(at_s * 20.0, ProgramState.EXITED, "exited with status 1")
     node.knows(members={**MEMBERS, "n1": replace(MEMBERS["n1"], health=core.membership.health)})
-    page = open_page(f"{url}/ui")
+    page = open_page(f"{url}/ui", extra_http_headers=BEARER)
     assert "restarted 2 times" in page.inner_text("#banner") + text(page)
     assert "restarts: 2" in page.inner_text(".details")
 
@@ -483,7 +486,7 @@ def test_after_an_upgrade_of_containers_an_admin_can_lower_the_version(open_page
 
 
 def test_without_scripts_there_is_a_plain_status(open_page, url):
-    page = open_page(f"{url}/ui", java_script_enabled=False)
+    page = open_page(f"{url}/ui", java_script_enabled=False, extra_http_headers=BEARER)
     page.click("text=The status without it")
     assert "acting version 1.0" in " ".join(page.inner_text("main").split())
     assert "n2 has 1.0 installed" in page.inner_text("main")
@@ -500,7 +503,7 @@ def test_the_page_is_small_and_may_load_nothing_else(url):
 @pytest.mark.trial
 def test_a_page_that_stays_open_does_not_grow(open_page, node, url):
     def used_after(changes):
-        page = open_page(f"{url}/ui")
+        page = open_page(f"{url}/ui", extra_http_headers=BEARER)
         for number in range(changes):
             node.knows(members={**MEMBERS, "n2": replace(MEMBERS["n2"], failure=f"try {number}")})
             page.get_by_text(f"try {number}").first.wait_for()
@@ -527,7 +530,7 @@ def test_a_rollout_is_drawn(open_page, node, url):
     found = [entry(0, "rollout to 2.0"), entry(1, "turn given", "n1 has 1.0; n2 has 1.0")]
     node.entries = [*found, entry(11, "turn ended", took)][::-1]
     knows(node)
-    page = open_page(f"{url}/ui#rollout")
+    page = open_page(f"{url}/ui#rollout", extra_http_headers=BEARER)
     page.wait_for_selector("img.timeline")
     page.eval_on_selector("img.timeline", "image => image.decode()")  # fails if it cannot be shown
     with page.expect_download() as download:
