@@ -41,7 +41,7 @@ async def serving(status, headers=None):
 
 @pytest.mark.parametrize("status", [200, 204, 302])
 async def test_a_url_with_the_expected_answer_is_healthy(status):
-    async with serving(status, {"Location": "/nowhere"}) as url:
+    async with serving(status, {"Location": "https://shop.invalid/"}) as url:
         assert await asked(health_url=url) == ""
 
 

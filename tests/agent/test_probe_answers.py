@@ -185,6 +185,17 @@ async def test_a_version_is_read_where_real_programs_have_it(field, page):
         assert "but 1.11.0 is installed" in (await ask("1.11.0"))[0]
 
 
+async def test_a_version_in_a_redirect_does_not_show_that_the_program_works():
+    def redirect(location):
+        return {"status": 301, "headers": {"Location": location, "X-App": "2.0"}}
+
+    pages = {"/away": redirect("https://shop.invalid/"), "/slow": redirect("/b"), "/b": None}
+    async with site(pages) as url:
+        ask = partial(probed, version_field="header:X-App")
+        assert await ask(version_url=f"{url}/away") == ("", "?version 2.0")
+        assert "in time" in (await ask(version_url=f"{url}/slow", health_timeout_s=1.0))[0]
+
+
 async def test_a_number_in_json_keeps_its_digits():
     command = """echo '{"a": {"b": 1.10}}'"""
     assert await probed("1.10", version_command=command, version_field="a.b") == (

@@ -120,7 +120,6 @@ async def check_url(request: Request, timeout_s: float, received: Received | Non
     chain = await _send(request, timeout_s, received)
     if chain.obstacle or chain.status not in _HEALTHY:
         raise _refusal(request.url, chain)
-    received.proves_nothing = bool(chain.answers[-1].location)
 
 
 async def _send(request: Request, timeout_s: float, received: Received) -> Chain:
@@ -130,6 +129,7 @@ async def _send(request: Request, timeout_s: float, received: Received) -> Chain
         received.text = error.received
         raise
     received.text = chain.summary
+    received.proves_nothing = bool(chain.answers[-1].location) and not chain.obstacle
     return chain
 
 
@@ -202,7 +202,7 @@ async def version_in_header_at(
     The header may come with a redirect or a refusal, as that of Jenkins does without a login.
     """
     chain = await _send(request, timeout_s, received)
-    if chain.status >= _SERVER_ERROR:
+    if chain.obstacle or chain.status >= _SERVER_ERROR:
         raise _refusal(request.url, chain)
     for answer in reversed(chain.answers):
         if version := version_in_header(answer.headers.get(header, "")):

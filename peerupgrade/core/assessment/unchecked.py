@@ -39,7 +39,8 @@ def _gaps(one: Standing) -> Iterator[Note]:
     if health is None:
         return
     for answer in health.answers:
-        if answer.proves_nothing:
+        # A version in the header of a redirect is all that a version probe is asked for.
+        if answer.proves_nothing and answer.setting != "version_url":
             yield Note(
                 NOT_CHECKED,
                 f"{_WORKS}, because {answer.setting} misses its page and gets {answer.text}",
