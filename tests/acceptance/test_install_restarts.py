@@ -122,15 +122,18 @@ def host(agents):
     return Host(agents)
 
 
+RESTARTS = {"restart_command": "true", "verify_command": "true"}
+
+
 @pytest.mark.parametrize(
     ("script", "settings"),
     [
         ("kill $PPID; sleep 600", {}),
         ("kill -INT $PPID; sleep 0.3; true", {"is_done_command": "false"}),
-        pytest.param("kill $PPID", {"restart_command": "true"}, marks=trial),
+        pytest.param("kill $PPID", RESTARTS, marks=trial),
         pytest.param("kill $PPID; sleep 600", {"is_done_command": "sh -c 'exit 2'"}, marks=trial),
         pytest.param("kill $PPID; sleep 600", {"run": "sleep 600"}, marks=trial),
-        pytest.param("kill -USR2 $PPID; sleep 5; true", {"restart_command": "true"}, marks=trial),
+        pytest.param("kill -USR2 $PPID; sleep 5; true", RESTARTS, marks=trial),
     ],
 )
 async def test_a_step_that_signals_its_agent_runs_once(host, script, settings):
