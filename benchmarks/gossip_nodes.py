@@ -10,6 +10,7 @@ from random import Random
 from msgspec.structs import replace
 
 from peerupgrade.adapters.gossip import GossipLink
+from peerupgrade.adapters.wire.keyring import KEY_BYTES, Key, Keyring
 from peerupgrade.core.gossip.machine import Gossip, GossipConfig
 from peerupgrade.core.messages.effects import Effect, Emit, SendPacket, SetTimer, Timer
 from peerupgrade.core.messages.inputs import TimerFired
@@ -18,6 +19,7 @@ from peerupgrade.core.messages.timers import Timers
 from peerupgrade.loadtest.processes import run_worker
 
 _V1 = "1.0"
+_KEYRING = Keyring([Key(bytes(KEY_BYTES))])
 
 
 class VirtualNode:
@@ -107,6 +109,7 @@ class Worker:
         """Make nodes; return their addresses."""
         for name in names:
             link = await GossipLink.bind("127.0.0.1:0", "bench")
+            link._frames.keyring = _KEYRING  # noqa: SLF001 - these nodes have no store
             node = VirtualNode(name, link, loss, interval_s)
             await link.start(node.receive)
             self._nodes[name], self._links[name] = node, link

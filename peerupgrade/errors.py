@@ -203,7 +203,7 @@ class FrameFault(Described):
     TOO_LARGE = "too_large", "It exceeds the maximum size."
     NOT_A_FRAME = "not_a_frame", "Another program has sent it."
     NEWER_VERSION = "newer_version", "It needs a newer peerupgrade."
-    PLAIN = "plain", "It is not encrypted, but this node has a keyring."
+    PLAIN = "plain", "It is not encrypted."
     UNKNOWN_KEY = "unknown_key", "Its key is not in the keyring."
     NOT_AUTHENTIC = "not_authentic", "It is damaged, forged, or from another cluster."
     REPLAYED = "replayed", "It was received before, or is too old to tell."

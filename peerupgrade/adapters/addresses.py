@@ -208,6 +208,9 @@ def loopback_id() -> str:
     Neither the host name nor the machine id can tell: cloned machines and network namespaces share
     them. The host name is used only on other systems than Linux. If a sandbox hides `/proc`, the
     result is "", which means unknown.
+
+    The text differs from that of 0.6.0, which does not encrypt on loopback. So nodes of the two
+    releases do not try to gossip there, and do not take each other's silence for a failure.
     """
     try:
         boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii")
@@ -216,7 +219,7 @@ def loopback_id() -> str:
         if sys.platform == "linux":
             return ""
         place = socket.gethostname()
-    return blake2b(place.encode(errors="replace"), digest_size=8).hexdigest()
+    return blake2b(place.encode(errors="replace"), digest_size=8, person=b"encrypted").hexdigest()
 
 
 def is_local(host: str) -> bool:

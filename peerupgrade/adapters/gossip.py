@@ -22,8 +22,9 @@ import logging
 import socket
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
+from pathlib import Path
 from typing import Any, TypeAlias
 
 from peerupgrade.adapters.addresses import (
@@ -41,6 +42,7 @@ from peerupgrade.adapters.posix import keep_from_forks
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.gossip_key import StoredKey
 from peerupgrade.adapters.wire.frames import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Frames
+from peerupgrade.adapters.wire.keyring import Key, Keyring
 from peerupgrade.adapters.wire.packet_guards import SourceLimits
 from peerupgrade.core.messages.packets import Packet
 from peerupgrade.errors import ConfigError, FrameError, FrameFault
@@ -55,6 +57,7 @@ STREAMS_MAX = 16  # open streams in each direction
 STREAMS_OF_ONE_SOURCE_MAX = 4  # except from this machine
 KEYRING_S = 1.0  # interval between checks of the keyring file
 _DATAGRAMS_PER_TURN = 64  # then other tasks run
+_KEY_S = 1.0  # a store that does not answer delays the start only by this time
 _ROUTE_S = 2.0  # between two attempts to find the route to the store
 _CHUNK_BYTES = 64 * 1024
 _PAUSE_S = 0.1  # when the process has no free file descriptors
@@ -62,12 +65,13 @@ _PAUSE_S = 0.1  # when the process has no free file descriptors
 
 @asynccontextmanager
 async def gossip_link(
-    settings: Settings, store: StoreClient | None = None
+    settings: Settings, store: StoreClient | None = None, state_dir: Path | None = None
 ) -> AsyncIterator[GossipLink | None]:
     """Yield a node's link for gossip, or None if the settings turn that off.
 
-    `store` supplies the key if the settings ask for that; without it, the link is only good for
-    checking the settings. An unusable address or keyring raises `ConfigError`.
+    `store` supplies the key unless there is a keyring; without it, the link is only good for
+    checking the settings. That key is saved in `state_dir`. An unusable address or keyring raises
+    `ConfigError`.
     """
     if not settings.gossip:
         yield None
@@ -80,8 +84,8 @@ async def gossip_link(
             await link.advertise_route(
                 partial(source_towards_store, settings.store, settings.gossip)
             )
-        if store is not None and settings.gossip_between_machines and not settings.keyring:
-            await link.share_key(store, settings.cluster)
+        if store is not None and not settings.keyring:
+            await link.share_key(store, settings.cluster, state_dir)
         yield link
     finally:
         await link.aclose()
@@ -120,13 +124,14 @@ class GossipLink:
         """Open the sockets for gossip, as the settings of the same names describe them.
 
         Port 0 means any free port in `gossip`, and the bound port in `advertise`. The returned link
-        receives packets only after `start`.
+        receives packets only after `start`. Without a keyring, it has a key of its own until
+        `share_key`.
 
         Raises:
             ConfigError: The address cannot be used, or the keyring cannot be read.
         """
         keyring_file = KeyringFile(keyring) if keyring else None
-        frames = Frames(cluster, keyring_file.load() if keyring_file else None)
+        frames = Frames(cluster, keyring_file.load() if keyring_file else Keyring([Key.new()]))
         host, port = await resolve_one("gossip", gossip)
         public_host, public_port = (
             await resolve_one("advertise", advertise) if advertise else (host, 0)
@@ -159,11 +164,13 @@ class GossipLink:
         await self._has_route.wait()
         return self.address
 
-    async def share_key(self, store: StoreClient, cluster: str) -> None:
+    async def share_key(self, store: StoreClient, cluster: str, state_dir: Path | None) -> None:
         """Encrypt with the cluster's key in the store from now on. The store may be down."""
-        self._stored_key = StoredKey(store, cluster, self._frames)
-        await self._stored_key.agree()
+        self._stored_key = StoredKey(store, cluster, self._frames, state_dir)
         self._spawn(self._tasks, self._stored_key.follow())
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_KEY_S):
+                await self._stored_key.has_asked.wait()
 
     async def start(self, receive: Receive) -> None:
         """Start receiving gossip; see `ports.Transport.start`."""

@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
 
 from peerupgrade.adapters.addresses import is_port_taken
 from peerupgrade.adapters.gossip import GossipLink, Receive, gossip_link
@@ -26,20 +27,20 @@ RETRY_S = 2.0
 
 @asynccontextmanager
 async def gossip_transport(
-    settings: Settings, store: StoreClient
+    settings: Settings, store: StoreClient, state_dir: Path | None = None
 ) -> AsyncIterator[Transport | None]:
     """Yield what `gossip_link` does, or a `WaitingLink` if the port is taken."""
     async with AsyncExitStack() as stack:
         transport: Transport | None
         try:
-            transport = await stack.enter_async_context(gossip_link(settings, store))
+            transport = await stack.enter_async_context(gossip_link(settings, store, state_dir))
         except ConfigError as error:
             if not is_port_taken(error):
                 raise
             _log.warning(
                 "%s: This node goes on without gossip, and will try again: %s", settings.name, error
             )
-            transport = WaitingLink(settings, store)
+            transport = WaitingLink(settings, store, state_dir)
             stack.push_async_callback(transport.aclose)
         yield transport
 
@@ -47,8 +48,8 @@ async def gossip_transport(
 class WaitingLink:
     """Stands in for a `GossipLink` whose port is taken. It implements `ports.Transport`."""
 
-    def __init__(self, settings: Settings, store: StoreClient) -> None:
-        self._settings, self._store = settings, store
+    def __init__(self, settings: Settings, store: StoreClient, state_dir: Path | None) -> None:
+        self._settings, self._store, self._state_dir = settings, store, state_dir
         self._resources = AsyncExitStack()
         self._link: GossipLink | None = None
         self._receive: Receive | None = None
@@ -72,7 +73,7 @@ class WaitingLink:
         while self._link is None:
             await asyncio.sleep(RETRY_S)
             with suppress(ConfigError):
-                link = gossip_link(self._settings, self._store)
+                link = gossip_link(self._settings, self._store, self._state_dir)
                 self._link = await self._resources.enter_async_context(link)
         assert self._receive is not None
         await self._link.start(self._receive)

@@ -93,15 +93,16 @@ class Agents:
         await self.formed(*names)
 
     async def formed(self, *names):
-        """Wait until each agent operates and has gossip from all others."""
+        """Wait until each agent operates and has gossip from all others of its release."""
         for name in names:
 
             async def operate(asked=name):
-                found = await self.members(asked)
+                found, release = await self.members(asked), self.releases.get(asked)
                 return {
                     other
                     for other, one in found.items()
-                    if one["gossip_state"] == "alive" and one["operating"]
+                    if one["operating"]
+                    and (one["gossip_state"] == "alive" or self.releases.get(other) != release)
                 } >= set(names)
 
             await eventually(operate)

@@ -18,6 +18,8 @@ from redis.asyncio import Redis
 
 from benchmarks.containers import Host
 from peerupgrade import Client
+from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.wire.keyring import Key, Keyring
 from peerupgrade.errors import ExitCode
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
@@ -106,13 +108,15 @@ async def test_requests_and_starts_do_not_need_the_store(platform):
     assert (await late.ask("/note"))[0] == 200
 
 
-async def test_a_start_without_the_store_learns_from_a_peer(platform):
+async def test_a_start_without_the_store_learns_from_a_peer(platform, tmp_path):
+    keyring = str(tmp_path / "keys")
+    KeyringFile(keyring).save(Keyring([Key.new()]))
     with socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.bind(("127.0.0.1", free_port()))
         address = f"127.0.0.1:{probe.getsockname()[1]}"
-    await platform.start(OLD, gossip=address)
+    await platform.start(OLD, gossip=address, keyring=keyring)
     await platform.store.stop()
-    await behaves_as(await platform.start(NEW, join=[address]), "titles")
+    await behaves_as(await platform.start(NEW, join=[address], keyring=keyring), "titles")
 
 
 async def test_a_deploy_without_a_change_can_always_be_rolled_back(platform):

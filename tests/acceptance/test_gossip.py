@@ -161,7 +161,7 @@ async def test_gossip_without_the_keyring_is_refused_and_counted(agents, capsys)
     agents.start("b", **sealed)
     await agents.until("a", ("b", "alive"), ("c", "unknown"))
     await agents.until("b", ("a", "alive"), ("c", "unknown"))
-    for asked, reason in (("a", "plain"), ("c", "unknown_key")):
+    for asked, reason in (("a", "unknown_key"), ("c", "unknown_key")):
 
         async def refused(asked=asked, reason=reason):
             _, answer, _ = await agents.ask(asked, "topology")

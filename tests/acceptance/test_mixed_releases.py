@@ -59,6 +59,37 @@ async def acts_at(agents, asked, version):
     await eventually(reached, 120)
 
 
+async def test_agents_that_cannot_gossip_on_loopback_do_not_call_each_other_dead(
+    agents, store, last_release, this_release
+):
+    """0.6.0 does not encrypt on loopback. Without the store, only gossip says who is alive."""
+    agents.releases = dict.fromkeys("abc", last_release)
+    await agents.form(*"abc")
+
+    async def all_serve():
+        views = [await agents.members(name) for name in "abc"]
+        states = [[one["state"] for one in view.values()] for view in views]
+        assert not any("unreachable" in view for view in states), views
+        return states == [["serving"] * 3] * 3
+
+    for name, release in (("a", this_release), ("b", this_release), ("a", last_release)):
+        await agents.replace(name, release=release)
+        await eventually(all_serve)
+    await agents.formed(*"abc")
+    await store.stop()
+    for _ in range(15):  # longer than gossip needs to declare a node dead
+        await asyncio.sleep(1)
+        await all_serve()
+    await store.start()
+    for name in "abc":
+        agents.install(name, "2.0")
+
+    async def has_risen():
+        return {one["operating"] for one in (await agents.members("b")).values()} == {"2.0"}
+
+    await eventually(has_risen)
+
+
 async def test_a_master_of_the_last_release_carries_out_a_rollback(agents, last_release):
     agents.releases = {"a": last_release}
     for name in "ac":  # the first node becomes the master, and so has the last turn

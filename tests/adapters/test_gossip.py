@@ -60,12 +60,12 @@ class Ear:
 
 
 @pytest_asyncio.fixture
-async def listen():
+async def listen(keyring_path):
     """Create links that are closed after the test."""
     async with AsyncExitStack() as stack:
 
         async def start(gossip="127.0.0.1:0", cluster="blue", **options):
-            link = await GossipLink.bind(gossip, cluster, **options)
+            link = await GossipLink.bind(gossip, cluster, **{"keyring": keyring_path} | options)
             stack.push_async_callback(link.aclose)
             ear = Ear(link)
             await link.start(ear.hear)
@@ -142,9 +142,9 @@ async def test_updates_beyond_a_datagram_are_left_out(listen):
     assert heard == replace(PING, news=news[: len(heard.news)])
 
 
-async def test_a_link_may_send_before_it_receives(listen):
+async def test_a_link_may_send_before_it_receives(listen, keyring_path):
     two = await listen()
-    one = await GossipLink.bind("127.0.0.1:0", "blue")
+    one = await GossipLink.bind("127.0.0.1:0", "blue", keyring=keyring_path)
     one.send(two.link.address, ACK)
     assert await two.hears(1) == [ACK]
     await one.aclose()
@@ -177,7 +177,9 @@ async def test_another_receiver_may_take_over(listen):
     one.link.send(two.link.address, ACK)
     await until(lambda: heard == [ACK])
     assert two.heard == []
-    assert len(two.link._tasks) == 1  # nothing was begun twice
+    assert (
+        len(two.link._tasks) == 2
+    )  # one accepts streams, and one watches the keyring  # nothing was begun twice
 
 
 async def test_an_error_in_the_receiver_does_not_stop_it(listen):
@@ -207,7 +209,7 @@ async def test_port_0_is_one_port_for_both(listen):
     ear = await listen()
     assert port_of(ear) > 0
     async with stream_to(ear) as (_, writer):
-        writer.write(Frames("blue").stream(ACK))
+        writer.write(Frames("blue", KEYRING).stream(ACK))
     assert await ear.hears(1) == [ACK]
 
 
@@ -271,7 +273,7 @@ async def test_ipv6(listen):
 
 
 def len_of(packet):
-    return len(Frames("blue").stream(packet))
+    return len(Frames("blue", KEYRING).stream(packet))
 
 
 @needs_ipv6
@@ -423,7 +425,7 @@ async def test_streams_from_one_source_are_limited(listen, monkeypatch):
         writer.close()
     await until(lambda: not ear.link._streams_by_source)
     async with stream_to(ear) as (_, writer):
-        writer.write(Frames("blue").stream(ACK))
+        writer.write(Frames("blue", KEYRING).stream(ACK))
     assert await ear.hears(1) == [ACK]
 
 
@@ -466,7 +468,7 @@ async def test_refused_packets_are_counted_by_reason(listen, keyring_path):
     datagrams_to(
         ear,
         *[b"", b"x", b"GET / HTTP/1.1\r\n", bytes(changed), good, good],
-        Frames("blue").datagram(ACK),
+        b"\xb7\x01\x01\x00" + good[4:],
         Frames("blue", Keyring([OTHER_KEY])).datagram(ACK),
         Frames("green", KEYRING).datagram(ACK),
         bytes(DATAGRAM_BYTES_MAX + 1),

@@ -1,6 +1,8 @@
 """Nodes without a keyring agree on a key through the store."""
 
-from contextlib import AsyncExitStack
+import asyncio
+import socket
+from contextlib import AsyncExitStack, aclosing
 from dataclasses import replace
 
 import pytest
@@ -19,7 +21,7 @@ from tests.support.shims import needs_identity
 from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.asyncio
-SETTINGS = Settings(name="a", installed="1", gossip="127.0.0.1:0", gossip_between_machines=True)
+SETTINGS = Settings(name="a", installed="1", gossip="127.0.0.1:0")
 
 
 @pytest_asyncio.fixture
@@ -35,10 +37,10 @@ async def start(server, monkeypatch):
     (store,) = store_links(SETTINGS, parse_store_url(server.url))
     async with AsyncExitStack() as stack:
 
-        async def started():
+        async def started(state_dir=None):
             client = StoreClient(store, timeout_s=30)
             stack.push_async_callback(client.aclose)
-            link = await stack.enter_async_context(gossip_link(SETTINGS, client))
+            link = await stack.enter_async_context(gossip_link(SETTINGS, client, state_dir))
             await link.start(lambda *_: None)
             return link, client
 
@@ -77,6 +79,33 @@ async def test_nodes_that_start_without_the_store_trust_nobody_until_it_returns(
     await send_until(a, b, lambda traffic: traffic.received)
 
 
+async def test_a_node_that_restarts_without_the_store_is_heard(start, server, tmp_path):
+    (running, _), (ended, _) = await start(), await start(tmp_path)
+    await until((tmp_path / "gossip.key").exists)
+    await ended.aclose()
+    await server.stop()
+    restarted, _ = await start(tmp_path)
+    await send_until(restarted, running, lambda traffic: traffic.received)
+    assert not running.traffic.refused
+
+
+async def test_a_saved_key_does_not_come_back_once_it_is_deleted_in_the_store(start, tmp_path):
+    _, client = await start(tmp_path)
+    await until((tmp_path / "gossip.key").exists)
+    old = await ask(client, "HGET", "pu:{default}:gossip-key", "key")
+    await ask(client, "DEL", "pu:{default}:gossip-key")
+    await start(tmp_path)
+    await until(lambda: old not in (tmp_path / "gossip.key").read_text())
+
+
+async def test_a_store_that_never_answers_does_not_hold_up_the_start():
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = parse_store_url(f"redis://127.0.0.1:{silent.getsockname()[1]}")
+        client = StoreClient(store_links(SETTINGS, url, 600)[0], timeout_s=600)
+        async with asyncio.timeout(60), aclosing(client), gossip_link(SETTINGS, client) as link:
+            assert link.address
+
+
 async def test_an_address_that_is_found_late_is_registered(start, server, tmp_path, monkeypatch):
     routes = [None]
 
@@ -90,6 +119,7 @@ async def test_an_address_that_is_found_late_is_registered(start, server, tmp_pa
     monkeypatch.setattr("peerupgrade.adapters.gossip._ROUTE_S", 0.01)
     _, client = await start()
     given = {"store": server.url, "gossip": "0.0.0.0:0", "state_dir": tmp_path / "a"}
+    given["gossip_between_machines"] = True
     async with Node(replace(SETTINGS, quarantine_s=0, **given)):
         routes.append("127.0.0.2")
         await eventually(is_registered)

@@ -7,8 +7,9 @@ import pytest
 import pytest_asyncio
 
 from peerupgrade.adapters.gossip import GossipLink
+from peerupgrade.adapters.keyring_file import KeyringFile
 from peerupgrade.adapters.ports import SendFault
-from tests.adapters.wire.packets import ACK, PACKETS, TABLE, many
+from tests.adapters.wire.packets import ACK, KEYRING, PACKETS, TABLE, many
 from tests.support.values import replace
 
 pytestmark = pytest.mark.asyncio
@@ -30,11 +31,12 @@ class Ear:
 
 
 @pytest_asyncio.fixture
-async def ears():
+async def ears(tmp_path):
+    KeyringFile(tmp_path / "keys").save(KEYRING)
     async with AsyncExitStack() as stack:
         ears = []
         for _ in range(3):
-            transport = await GossipLink.bind("127.0.0.1:0", "blue")
+            transport = await GossipLink.bind("127.0.0.1:0", "blue", keyring=str(tmp_path / "keys"))
             stack.push_async_callback(transport.aclose)
             ear = Ear(transport)
             await ear.start()

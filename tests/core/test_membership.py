@@ -4,6 +4,7 @@ import pytest
 
 from peerupgrade.adapters.memory_store import StoreState
 from peerupgrade.adapters.wire.frames import Frames
+from peerupgrade.adapters.wire.keyring import Key, Keyring
 from peerupgrade.core.explain.node_status import local_blockers, node_status
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.knowledge import NodeState
@@ -663,7 +664,7 @@ def test_an_address_does_not_bring_an_away_member_back():
 def test_a_heartbeat_fits_into_a_datagram_whatever_the_labels(letter):
     labels = {f"{number:03}{letter * 125}": letter * 128 for number in range(31)} | {"rack": "7"}
     bench = operating(gossiping=GossipConfig("10.0.0.2:1"), labels=labels)
-    own, frames = bench.node.gossip.me, Frames("blue")
+    own, frames = bench.node.gossip.me, Frames("blue", Keyring([Key.new()]))
     assert frames.open(frames.datagram(Update("a", Digest(), (own,)))).news == (own,)
     assert own.labels["rack"] == "7"
     assert bench.store.members["a"].labels == labels

@@ -86,7 +86,7 @@ TESTS = {
     "Only its turn in a rollout": (
         "core/test_turn_table.py::test_a_turn_that_is_known_only_by_gossip_does_not_begin",
     ),
-    "With `gossip_between_machines`": (
+    "Without a keyring": (
         "contract/test_gossip_key.py::test_a_node_follows_one_that_came_first_to_a_wiped_store",
     ),
     "If that is too many people": (_KEYRING,),
@@ -103,7 +103,10 @@ TESTS = {
         "adapters/test_embedded.py::test_only_the_owner_may_enter",
         "adapters/test_shared_server.py::test_only_the_owner_can_read_the_password",
     ),
-    "By default, gossip": (_KEYRING, _RECORD),  # the first counts plain packets
+    "Gossip has a key on loopback": (
+        "adapters/wire/test_frames.py::test_plain_frames_are_refused",
+        "contract/test_gossip_key.py::test_nodes_that_start_without_the_store_trust_nobody_until_it_returns",
+    ),
 }
 
 

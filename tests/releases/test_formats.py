@@ -45,6 +45,7 @@ def test_there_is_an_example_of_everything():
 @pytest.mark.parametrize("release", WITH_FORMATS, ids=lambda path: path.name)
 def test_this_release_reads_what_an_older_one_wrote(release):
     kept = json.loads((release / "formats.json").read_text())
+    kept.pop("plain frame", None)  # it was never stored, and every node refuses it now
     now = read_all({name: one["written"] for name, one in kept.items()})
     assert missing({name: one["read"] for name, one in kept.items()}, now) == []
 

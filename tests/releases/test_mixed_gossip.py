@@ -1,4 +1,4 @@
-"""A node of the last release gossips with today's nodes."""
+"""A node of the last release gossips with today's nodes, unless it would not encrypt."""
 
 import asyncio
 import os
@@ -13,11 +13,13 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from tests.support.releases import last_wheel, unpack
 
 PROGRAM = """
-import asyncio, sys, peerupgrade
+import asyncio, sys, peerupgrade, peerupgrade.runtime.life.declaration
 
 async def main(name, store, installed):
+    peerupgrade.runtime.life.declaration.loopback_id = lambda: "one network"
     settings = peerupgrade.Settings(
-        name=name, store=store, installed=installed, state_dir=name, quarantine_s=0.0
+        name=name, store=store, installed=installed, state_dir=name, quarantine_s=0.0,
+        gossip_between_machines=True, gossip="127.0.0.1:0",
     )
     async with peerupgrade.Node(settings) as node:
         print(peerupgrade.__version__, flush=True)

@@ -89,7 +89,6 @@ def written():
             )
         },
         "sealed frame": Frames("blue", Keyring(KEYS)).stream(filled(packets.Ping)),
-        "plain frame": Frames("blue").stream(filled(packets.Ping)),
         "keyring": "".join(f"{key.to_text()}\n" for key in KEYS).encode(),
         "persisted state": wire.persisted_to_bytes(filled(PersistedState)),
     }

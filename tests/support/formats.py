@@ -47,7 +47,6 @@ READERS = {
     "Update": packet_from_bytes,
     "Table": packet_from_bytes,
     "sealed frame": lambda data: Frames("blue", Keyring(KEYS)).open(data),
-    "plain frame": lambda data: Frames("blue").open(data),
     "keyring": _keyring,
     "persisted state": wire.persisted_from_bytes,
 }

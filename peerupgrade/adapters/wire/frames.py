@@ -1,29 +1,27 @@
-"""Wraps gossip packets in frames for the network, which are encrypted or at least checksummed.
+"""Wraps gossip packets in encrypted frames for the network.
 
 Theory of operation: a frame is a header and a payload.
 
     0   magic number (1 byte)
     1   format version of the sender
     2   oldest format version that can read the frame
-    3   form: 0 plain, 1 sealed
+    3   form: 1, which means sealed; 0.6.0 sends plain frames on loopback, with the form 0
+    4   id of the key (4)
+    8   nonce (12)
+    20  payload and tag, AES-256-GCM
 
-    plain:  4 checksum (4), 8 payload
-    sealed: 4 id of the key (4), 8 nonce (12), 20 payload and tag, AES-256-GCM
-
-Tag and checksum also cover the header and the name of the cluster. A frame of a newer release is
-read if its header allows that; additions to it are ignored (see `packets`).
+The tag also covers the header and the name of the cluster. A frame of a newer release is read if
+its header allows that; additions to it are ignored (see `packets`).
 
 A nonce consists of 8 random bytes, drawn when the process starts, and a counter; when the counter
 is exhausted, new bytes are drawn. Nonces are therefore never reused, as AES-GCM requires, and the
-receiver can detect replays. Plain frames have no counter: they are only for loopback, where anyone
-who can replay a frame can also forge one.
+receiver can detect replays.
 """
 
 from __future__ import annotations
 
 import secrets
 import struct
-import zlib
 
 from msgspec.structs import replace
 
@@ -43,26 +41,24 @@ STREAM_BYTES_MAX = 4 * 1024 * 1024
 
 _MAGIC = 0xB7
 _PLAIN, _SEALED = 0, 1
-_PLAIN_HEADER = bytes((_MAGIC, VERSION, READABLE_BY, _PLAIN))
 _SEALED_HEADER = bytes((_MAGIC, VERSION, READABLE_BY, _SEALED))
 _HEADER_BYTES = 4
-_CHECKSUM = struct.Struct(">I")
 _COUNTER = struct.Struct(">I")
 _SESSION_BYTES = NONCE_BYTES - _COUNTER.size
 _COUNTER_END = 2**32
-_PLAIN_BYTES = _HEADER_BYTES + _CHECKSUM.size
 _SEALED_BYTES = _HEADER_BYTES + ID_BYTES + NONCE_BYTES
+_OVERHEAD_BYTES = _SEALED_BYTES + TAG_BYTES
 _ARRAY_BYTES = 4  # a longer array of news has a longer header
 
 
 class Frames:
-    """Wraps gossip packets in encrypted or checksummed frames for the network, and unwraps them.
+    """Wraps gossip packets in encrypted frames for the network, and unwraps them.
 
-    Frames of other clusters are refused, even with the same key. With a `keyring`, which can be
-    replaced at any time, only encrypted frames are accepted, and otherwise only plain ones.
+    Frames of other clusters are refused, even with the same key. The `keyring` can be replaced at
+    any time.
     """
 
-    def __init__(self, cluster: str, keyring: Keyring | None = None) -> None:
+    def __init__(self, cluster: str, keyring: Keyring) -> None:
         self.keyring = keyring
         self._cluster = cluster.encode()
         self._replays = ReplayGuard()
@@ -79,7 +75,7 @@ class Frames:
         if packet is not self._encoded[0]:  # news goes to several nodes in a row
             self._encoded = (packet, packet_to_bytes(packet))
         payload = self._encoded[1]
-        spare = _datagram_bytes(packet) - self._overhead
+        spare = _datagram_bytes(packet) - _OVERHEAD_BYTES
         if len(payload) > spare:
             fitting = None if isinstance(packet, Table) else _fitting(packet, spare)
             if fitting is None:
@@ -90,7 +86,7 @@ class Frames:
     def stream(self, packet: Packet) -> bytes:
         """Encode a whole gossip packet as a frame for a TCP connection, or raise `FrameError`."""
         payload = packet_to_bytes(packet)
-        size = len(payload) + self._overhead
+        size = len(payload) + _OVERHEAD_BYTES
         if size > STREAM_BYTES_MAX:
             raise FrameError(
                 FrameFault.TOO_LARGE,
@@ -107,7 +103,7 @@ class Frames:
             raise FrameError(
                 FrameFault.TOO_LARGE, f"a frame of {len(frame):,} bytes exceeds {bytes_max:,}"
             )
-        if len(frame) < _PLAIN_BYTES:
+        if len(frame) < _HEADER_BYTES + ID_BYTES:
             raise FrameError(FrameFault.TOO_SHORT, f"{len(frame)} bytes are too few for a frame")
         magic, version, readable_by, form = frame[:_HEADER_BYTES]
         if magic != _MAGIC or version < readable_by or form > _SEALED:
@@ -118,36 +114,24 @@ class Frames:
                 f"a frame of version {version} needs version {readable_by} or newer to read it, but"
                 f" this peerupgrade has version {VERSION}",
             )
-        return packet_from_bytes(self._open_sealed(frame) if form else self._open_plain(frame))
+        if form == _PLAIN:
+            raise FrameError(FrameFault.PLAIN, "it is not encrypted")
+        return packet_from_bytes(self._open_sealed(frame))
 
     def _seal(self, payload: bytes) -> bytes:
-        if self.keyring is None:
-            checksum = _CHECKSUM.pack(self._checksum(_PLAIN_HEADER, payload))
-            return _PLAIN_HEADER + checksum + payload
         key = self.keyring.sealing
         header = _SEALED_HEADER + key.id
         nonce = self._next_nonce()
         return header + nonce + key.seal(nonce, payload, header + self._cluster)
 
-    def _open_plain(self, frame: bytes) -> bytes:
-        if self.keyring is not None:
-            raise FrameError(FrameFault.PLAIN, "a plain frame, but this node has a keyring")
-        payload = frame[_PLAIN_BYTES:]
-        (checksum,) = _CHECKSUM.unpack_from(frame, _HEADER_BYTES)
-        if self._checksum(frame[:_HEADER_BYTES], payload) != checksum:
-            raise FrameError(
-                FrameFault.NOT_AUTHENTIC, "a frame is damaged, or from another cluster"
-            )
-        return payload
-
     def _open_sealed(self, frame: bytes) -> bytes:
         header = frame[: _HEADER_BYTES + ID_BYTES]
-        key = None if self.keyring is None else self.keyring.find(header[_HEADER_BYTES:])
+        key = self.keyring.find(header[_HEADER_BYTES:])
         if key is None:
             raise FrameError(
                 FrameFault.UNKNOWN_KEY, f"key {header[_HEADER_BYTES:].hex()} is not in the keyring"
             )
-        if len(frame) < _SEALED_BYTES + TAG_BYTES:
+        if len(frame) < _OVERHEAD_BYTES:
             raise FrameError(
                 FrameFault.TOO_SHORT, f"{len(frame)} bytes are too few for a sealed frame"
             )
@@ -159,13 +143,6 @@ class Frames:
                 FrameFault.REPLAYED, "a frame was received before, or is too old to tell"
             )
         return payload
-
-    @property
-    def _overhead(self) -> int:
-        return _PLAIN_BYTES if self.keyring is None else _SEALED_BYTES + TAG_BYTES
-
-    def _checksum(self, header: bytes, payload: bytes) -> int:
-        return zlib.crc32(payload, zlib.crc32(header + self._cluster))
 
     def _next_nonce(self) -> bytes:
         if self._counter == _COUNTER_END:

@@ -32,7 +32,7 @@ class Key:
     __slots__ = ("_cipher", "_invalid", "_secret", "id", "name")
 
     def __init__(self, secret: bytes) -> None:
-        # Imported here, because it takes 8 MB of memory that a node without keys does not need.
+        # Imported here, because it takes 8 MB of memory that a node without gossip does not need.
         from cryptography.exceptions import InvalidTag
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 

@@ -31,7 +31,7 @@ from peerupgrade.core.raising.outdated_peers import outdated_peers
 from peerupgrade.core.reasons.member_reasons import upgrade_peerupgrade
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.operators.failing_commands import read_failing_commands
-from peerupgrade.runtime.operators.gossip_reach import check_gossip_ports, check_gossip_reach
+from peerupgrade.runtime.operators.gossip_ports import check_gossip_ports
 from peerupgrade.runtime.operators.open_servers import check_password, check_sentinel_passwords
 from peerupgrade.runtime.operators.receivers import read_refusals
 from peerupgrade.runtime.operators.store_offers import check_offers
@@ -245,7 +245,7 @@ async def _check_other_primaries(
 def _check_record(snapshot: Snapshot, partitions: int) -> list[Finding]:
     findings = [_check_clock(snapshot.now_ms), *_check_releases(snapshot)]
     findings += _check_partitions(snapshot, partitions)
-    findings += check_gossip_ports(snapshot) + check_gossip_reach(snapshot)
+    findings += check_gossip_ports(snapshot)
     if snapshot.record is not None and not snapshot.verified:
         text = "its identity has changed, and the members have not verified it yet"
         findings.append(Finding("warning", "store", text, "see what is missing: peerupgrade why"))

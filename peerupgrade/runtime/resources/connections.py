@@ -340,7 +340,10 @@ async def open_ports(
             receipts=own.receipts,
         )
         bus.refusals = refusals
-        transport = await stack.enter_async_context(gossip_transport(settings, own.client))
+        saved_in = None if settings.ephemeral else state_directory(settings)
+        transport = await stack.enter_async_context(
+            gossip_transport(settings, own.client, saved_in)
+        )
         try:
             await check_advertised(settings)
         except ConfigError as error:  # the node and its program can do without gossip

@@ -73,7 +73,6 @@ class Attacker:
         self.payloads = [packet_to_bytes(packet) for packet in self.packets]
         self.foreign = Frames("blue", Keyring([OTHER_KEY]))
         self.green = Frames("green", KEYRING)
-        self.plain = Frames("blue")
         self._senders(0)
 
     def _senders(self, number):
@@ -207,7 +206,7 @@ def wrong_cluster(a, index):
 
 
 def plain(a, index):
-    return a.plain._seal(a.payloads[index]), {FrameFault.PLAIN}, None
+    return b"\xb7\x01\x01\x00" + bytes(4) + a.payloads[index], {FrameFault.PLAIN}, None
 
 
 def newer_version(a, index):

@@ -1,6 +1,5 @@
 """Packets as frames, and hostile frames."""
 
-import struct
 import subprocess
 import sys
 import zlib
@@ -56,7 +55,8 @@ from tests.adapters.wire.packets import (
 )
 from tests.support.values import field_names, replace
 
-# Written by version 1 of the format in cluster "blue": every later version reads them.
+# Written by version 1 of the format in cluster "blue": every later version reads their packets,
+# which follow a header of 8 bytes.
 GOLDEN = {
     "Ping": (
         "b701010024020d680196a16194a66330666665650c03cfffffffffffffffff07a162ab3132372e302e30"
@@ -128,14 +128,13 @@ def refused(frames, frame, bytes_max=STREAM_BYTES_MAX):
     return caught.value.fault
 
 
-def plain_frame(payload, version=1, readable_by=1, cluster=b"blue"):
-    header = bytes((0xB7, version, readable_by, 0))
-    checksum = zlib.crc32(header + cluster + payload)
-    return header + struct.pack(">I", checksum) + payload
+def sealed_frame(payload, version=1, readable_by=1):
+    header, nonce = bytes((0xB7, version, readable_by, 1)) + KEY.id, bytes(12)
+    return header + nonce + KEY.seal(nonce, payload, header + b"blue")
 
 
 def frame_of(kind, *array, **header):
-    return plain_frame(bytes((kind,)) + msgspec.msgpack.encode(array), **header)
+    return sealed_frame(bytes((kind,)) + msgspec.msgpack.encode(array), **header)
 
 
 def version_texts(packet):
@@ -145,15 +144,15 @@ def version_texts(packet):
 
 class TestRoundTrip:
     @settings(deadline=None)
-    @given(packets, st.sampled_from([None, KEYRING]))
-    def test_every_packet_comes_back(self, packet, keyring):
-        sender, receiver = Frames("blue", keyring), Frames("blue", keyring)
+    @given(packets)
+    def test_every_packet_comes_back(self, packet):
+        sender, receiver = Frames("blue", KEYRING), Frames("blue", KEYRING)
         again = receiver.open(sender.stream(packet))
         assert again == packet
         assert version_texts(again) == version_texts(packet)
 
     def test_a_record_keeps_how_its_versions_are_written(self):
-        sender, receiver = Frames("blue"), Frames("blue")
+        sender, receiver = Frames("blue", KEYRING), Frames("blue", KEYRING)
         for text in ("1.0", "1.0.0"):
             record = replace(RECORD, acting=parse_version(text))
             again = receiver.open(sender.stream(replace(SPREAD, record=record)))
@@ -163,20 +162,19 @@ class TestRoundTrip:
         turns = tuple(Turn(f"1.{at}", f"node-{at}", parse_version("2.0"), at) for at in range(3000))
         rollout = Rollout("1.1", parse_version("2.0"), "ann", "", 1, turns=turns)
         record = replace(RECORD, level=3, rollout=rollout)
-        frame = Frames("blue").stream(replace(SPREAD, record=record))
-        assert Frames("blue").open(frame).record == record
+        frame = Frames("blue", KEYRING).stream(replace(SPREAD, record=record))
+        assert Frames("blue", KEYRING).open(frame).record == record
 
     def test_a_record_may_go_and_come_again(self):
-        sender, receiver = Frames("blue"), Frames("blue")
+        sender, receiver = Frames("blue", KEYRING), Frames("blue", KEYRING)
         for record in (RECORD, None, RECORD, ClusterRecord("", hold=Hold("a", "b", 1))):
             assert receiver.open(sender.stream(replace(SPREAD, record=record))).record == record
 
 
 class TestDatagrams:
-    @pytest.mark.parametrize("keyring", [None, KEYRING])
     @pytest.mark.parametrize("packet", [PING, ACK, SPREAD], ids=lambda p: type(p).__name__)
-    def test_updates_that_do_not_fit_are_dropped_from_the_end(self, keyring, packet):
-        sender, receiver = Frames("blue", keyring), Frames("blue", keyring)
+    def test_updates_that_do_not_fit_are_dropped_from_the_end(self, packet):
+        sender, receiver = Frames("blue", KEYRING), Frames("blue", KEYRING)
         news = many(100)
         datagram = sender.datagram(replace(packet, news=news))
         heard = receiver.open(datagram, DATAGRAM_BYTES_MAX)
@@ -184,9 +182,8 @@ class TestDatagrams:
         one_more = sender.stream(replace(packet, news=news[: len(heard.news) + 1]))
         assert len(datagram) <= DATAGRAM_BYTES_USUAL < len(one_more) + 4
 
-    @pytest.mark.parametrize("keyring", [None, KEYRING])
-    def test_a_packet_that_fits_exactly_is_complete(self, keyring):
-        frames = Frames("blue", keyring)
+    def test_a_packet_that_fits_exactly_is_complete(self):
+        frames = Frames("blue", KEYRING)
         beat = replace(QUIET, address="x" * 200)
         sizes = set()
         for extra in range(500):
@@ -207,40 +204,40 @@ class TestDatagrams:
         assert Frames("blue", KEYRING).open(datagram, DATAGRAM_BYTES_MAX) == packet
 
     def test_a_table_is_sent_whole_or_by_stream(self):
-        frames = Frames("blue")
-        assert frames.datagram(TABLE) == frames.stream(TABLE)
+        frames = Frames("blue", KEYRING)
+        assert frames.open(frames.datagram(TABLE)) == TABLE
         assert frames.datagram(replace(TABLE, heartbeats=many(100))) is None
 
     def test_a_record_that_fits_no_datagram_needs_a_stream(self):
         long = replace(RECORD, hold=Hold("ann", Random(1).randbytes(2000).hex(), 1))
-        frames = Frames("blue")
+        frames = Frames("blue", KEYRING)
         packet = replace(SPREAD, record=long)
         assert frames.datagram(packet) is None
-        assert Frames("blue").open(frames.stream(packet)) == packet
+        assert Frames("blue", KEYRING).open(frames.stream(packet)) == packet
 
     def test_packets_that_peers_would_refuse_are_not_sent(self):
         labels = {f"label-{n}": "x" * TEXT_CHARS_MAX for n in range(30)}
         with pytest.raises(FrameError, match=r"bytes exceeds 4,194,304") as caught:
-            Frames("blue").stream(replace(TABLE, heartbeats=many(1000, labels=labels)))
+            Frames("blue", KEYRING).stream(replace(TABLE, heartbeats=many(1000, labels=labels)))
         assert caught.value.fault is FrameFault.TOO_LARGE
 
     @pytest.mark.parametrize("change", [{"sender": "\udce9"}, {"sequence": 2**64}])
     def test_an_encoding_error_names_its_field(self, change):
         with pytest.raises(FrameError, match="cannot be encoded"):
-            Frames("blue").datagram(replace(PING, **change))
+            Frames("blue", KEYRING).datagram(replace(PING, **change))
 
 
 class TestVersions:
     @pytest.mark.parametrize("packet", PACKETS, ids=lambda packet: type(packet).__name__)
     def test_version_1_of_the_format_stays_readable(self, packet):
-        assert Frames("blue").open(bytes.fromhex(GOLDEN[type(packet).__name__])) == packet
+        assert packet_from_bytes(bytes.fromhex(GOLDEN[type(packet).__name__])[8:]) == packet
 
     def test_sealed_frames_of_version_1_stay_readable(self):
         assert Frames("blue", KEYRING).open(bytes.fromhex(GOLDEN_SEALED_ACK)) == ACK
 
     @pytest.mark.parametrize("packet", PACKETS, ids=lambda packet: type(packet).__name__)
     def test_this_release_writes_version_1(self, packet):
-        assert Frames("blue").stream(packet).hex() == (GOLDEN | WRITTEN)[type(packet).__name__]
+        assert packet_to_bytes(packet).hex() == (GOLDEN | WRITTEN)[type(packet).__name__][16:]
 
     def test_the_numbers_of_conditions_and_standings_never_change(self):
         assert [one.value for one in _CONDITIONS] == ["alive", "suspect", "failed", "left"]
@@ -252,29 +249,32 @@ class TestVersions:
         beat += [["new"], 7]
         digest = ["c0ffee", 12, 3, 2**64 - 1, {"new": b"x"}]
         frame = frame_of(3, "b", digest, 7, "b", [beat], "new", version=2)
-        assert Frames("blue").open(frame) == replace(ACK, news=(QUIET,))
+        assert Frames("blue", KEYRING).open(frame) == replace(ACK, news=(QUIET,))
 
     def test_a_record_of_a_newer_release_too(self):
         record = {"generation": "g", "revision": "4", "new": "x", "acting": "1.0", "acting_key": ""}
         digest = ["c0ffee", 12, 3, 2**64 - 1]
         frame = frame_of(4, "a", digest, record, "", [], version=2)
         expected = ClusterRecord("g", 4, acting=parse_version("1.0"))
-        assert Frames("blue").open(frame) == Update("a", DIGEST, (), expected)
+        assert Frames("blue", KEYRING).open(frame) == Update("a", DIGEST, (), expected)
 
     def test_fields_missing_from_an_older_release_have_defaults(self):
         beat = ["a", 1, 2, "1.0", "0", "127.0.0.1:7946", 0, "", 0]
         frame = frame_of(3, "b", ["c0ffee", 12, 3, 2**64 - 1], 7, "b", [beat])
-        assert Frames("blue").open(frame) == replace(ACK, news=(QUIET,))
+        assert Frames("blue", KEYRING).open(frame) == replace(ACK, news=(QUIET,))
 
     @pytest.mark.parametrize("kind", [0, 6, 255])
     def test_a_packet_that_only_a_newer_release_knows(self, kind):
-        assert refused(Frames("blue"), frame_of(kind, "a", version=2)) is FrameFault.UNKNOWN_KIND
+        assert (
+            refused(Frames("blue", KEYRING), frame_of(kind, "a", version=2))
+            is FrameFault.UNKNOWN_KIND
+        )
 
     def test_a_frame_that_only_a_newer_release_can_read(self):
         frame = frame_of(3, "b", version=3, readable_by=2)
         with pytest.raises(FrameError, match="version 3 needs version 2 or newer"):
-            Frames("blue").open(frame)
-        assert refused(Frames("blue"), frame) is FrameFault.NEWER_VERSION
+            Frames("blue", KEYRING).open(frame)
+        assert refused(Frames("blue", KEYRING), frame) is FrameFault.NEWER_VERSION
 
     def test_a_newer_release_is_understood_by_this_one(self, monkeypatch):
         monkeypatch.setattr(frames_module, "_SEALED_HEADER", bytes((0xB7, 2, 1, 1)))
@@ -310,19 +310,17 @@ class TestSeal:
         assert b"month-end" not in frame
         assert b"blue" not in frame
 
-    @pytest.mark.parametrize("keyring", [None, KEYRING])
-    def test_frames_of_another_cluster_are_refused(self, keyring):
-        frame = Frames("green", keyring).stream(ACK)
-        assert refused(Frames("blue", keyring), frame) is FrameFault.NOT_AUTHENTIC
+    def test_frames_of_another_cluster_are_refused(self):
+        frame = Frames("green", KEYRING).stream(ACK)
+        assert refused(Frames("blue", KEYRING), frame) is FrameFault.NOT_AUTHENTIC
 
-    def test_with_a_keyring_plain_frames_are_refused(self):
-        frame = Frames("blue").stream(ACK)
+    def test_plain_frames_are_refused(self):
+        frame = bytes.fromhex(GOLDEN["Ack"])
         assert refused(Frames("blue", KEYRING), frame) is FrameFault.PLAIN
 
-    def test_sealed_frames_are_refused_without_a_keyring_or_the_key(self):
+    def test_sealed_frames_are_refused_without_the_key(self):
         frame = Frames("blue", KEYRING).stream(ACK)
-        for keyring in (None, Keyring([OTHER_KEY])):
-            assert refused(Frames("blue", keyring), frame) is FrameFault.UNKNOWN_KEY
+        assert refused(Frames("blue", Keyring([OTHER_KEY])), frame) is FrameFault.UNKNOWN_KEY
 
     def test_the_first_key_seals_and_all_open(self):
         both = Frames("blue", Keyring([KEY, OTHER_KEY]))
@@ -377,13 +375,13 @@ class TestHostile:
             (b"GET / HTTP/1.1\r\n\r\n", FrameFault.NOT_A_FRAME),
             (b"\xb7\x01\x01\x02" + bytes(40), FrameFault.NOT_A_FRAME),
             (b"\xb7\x01\x02\x00" + bytes(40), FrameFault.NOT_A_FRAME),
-            (b"\xb7\x01\x01\x00" + bytes(40), FrameFault.NOT_AUTHENTIC),
+            (b"\xb7\x01\x01\x00" + bytes(40), FrameFault.PLAIN),
             (b"\xb7\x01\x01\x01" + bytes(40), FrameFault.UNKNOWN_KEY),
-            (plain_frame(b""), FrameFault.TOO_SHORT),
-            (plain_frame(b"\x03"), FrameFault.MALFORMED),
-            (plain_frame(b"\x03\x90"), FrameFault.MALFORMED),
-            (plain_frame(b"\x03" + b"\x91" * 1000), FrameFault.MALFORMED),
-            (plain_frame(packet_to_bytes(ACK) + b"x"), FrameFault.MALFORMED),
+            (sealed_frame(b"")[:-1], FrameFault.TOO_SHORT),
+            (sealed_frame(b"\x03"), FrameFault.MALFORMED),
+            (sealed_frame(b"\x03\x90"), FrameFault.MALFORMED),
+            (sealed_frame(b"\x03" + b"\x91" * 1000), FrameFault.MALFORMED),
+            (sealed_frame(packet_to_bytes(ACK) + b"x"), FrameFault.MALFORMED),
             (frame_of(3, *HEAD, -1, "b", []), FrameFault.MALFORMED),
             (frame_of(3, *HEAD, 2**63, "b", []), FrameFault.MALFORMED),
             (frame_of(3, *HEAD, 7.0, "b", []), FrameFault.MALFORMED),
@@ -409,7 +407,7 @@ class TestHostile:
         ],
     )
     def test_nonsense_is_refused_by_name(self, frame, fault):
-        assert refused(Frames("blue"), frame) is fault
+        assert refused(Frames("blue", KEYRING), frame) is fault
 
     @pytest.mark.parametrize(
         ("field", "value"),
@@ -434,9 +432,12 @@ class TestHostile:
     def test_a_heartbeat_of_nonsense_is_refused(self, field, value):
         beat = ["a", 1, 2, "1.0", "0", "127.0.0.1:7946", 0, "", 0, "", "", {}]
         good = frame_of(3, *HEAD, 7, "b", [beat])
-        assert heartbeats_of(Frames("blue").open(good)) == (QUIET,)
+        assert heartbeats_of(Frames("blue", KEYRING).open(good)) == (QUIET,)
         beat[field] = value
-        assert refused(Frames("blue"), frame_of(3, *HEAD, 7, "b", [beat])) is FrameFault.MALFORMED
+        assert (
+            refused(Frames("blue", KEYRING), frame_of(3, *HEAD, 7, "b", [beat]))
+            is FrameFault.MALFORMED
+        )
 
     @pytest.mark.parametrize(
         "tail",
@@ -464,7 +465,7 @@ class TestHostile:
             "beyond": b"\x03\x96" + head[1:] + b"\x90" + tail,
             "record": b"\x04\x95" + msgspec.msgpack.encode(HEAD)[1:] + tail,
         }[place]
-        assert refused(Frames("blue"), plain_frame(payload)) is FrameFault.MALFORMED
+        assert refused(Frames("blue", KEYRING), sealed_frame(payload)) is FrameFault.MALFORMED
 
     def test_nesting_does_not_crash_a_process_that_allows_much(self):
         program = f"""
@@ -472,12 +473,12 @@ import sys
 sys.setrecursionlimit(10**7)
 from peerupgrade.errors import FrameError
 from peerupgrade.adapters.wire.frames import Frames
-from tests.adapters.wire.test_frames import plain_frame
+from tests.adapters.wire.test_frames import KEYRING, sealed_frame
 head = bytes.fromhex({packet_to_bytes(ACK).hex()!r})
 for depth in (1_000, 100_000, 4_000_000):
     for start in (b"\\x03", head[:1] + b"\\x96" + head[2:]):
         try:
-            Frames("blue").open(plain_frame(start + b"\\x91" * depth))
+            Frames("blue", KEYRING).open(sealed_frame(start + b"\\x91" * depth))
         except FrameError as error:
             print(error.fault)
 """
@@ -492,17 +493,16 @@ for depth in (1_000, 100_000, 4_000_000):
 
     @pytest.mark.parametrize("bytes_max", [DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX])
     def test_larger_ones_are_refused_unseen(self, bytes_max):
-        frames = Frames("blue")
+        frames = Frames("blue", KEYRING)
         assert refused(frames, bytes(bytes_max + 1), bytes_max) is FrameFault.TOO_LARGE
         assert refused(frames, bytes(bytes_max), bytes_max) is FrameFault.NOT_A_FRAME
 
     @settings(deadline=None)
     @given(st.binary(max_size=200))
     def test_any_bytes_give_a_packet_or_the_one_error(self, data):
-        for frame in (data, plain_frame(data), b"\xb7\x01\x01\x01" + KEY.id + data):
-            for frames in (Frames("blue"), Frames("blue", KEYRING)):
-                with pytest.raises(FrameError):
-                    frames.open(frame)
+        for frame in (data, sealed_frame(data), b"\xb7\x01\x01\x01" + KEY.id + data):
+            with pytest.raises(FrameError):
+                Frames("blue", KEYRING).open(frame)
 
     @settings(deadline=None)
     @given(packets, st.data())
@@ -510,15 +510,15 @@ for depth in (1_000, 100_000, 4_000_000):
         payload = bytearray(packet_to_bytes(packet))
         for _ in range(data.draw(st.integers(1, 4))):
             payload[data.draw(st.integers(0, len(payload) - 1))] = data.draw(st.integers(0, 255))
-        frame = plain_frame(bytes(payload))
+        frame = sealed_frame(bytes(payload))
         try:
-            again = Frames("blue").open(frame)
+            again = Frames("blue", KEYRING).open(frame)
         except FrameError:
             faults = (FrameFault.MALFORMED, FrameFault.UNKNOWN_KIND)
-            assert refused(Frames("blue"), frame) in faults
+            assert refused(Frames("blue", KEYRING), frame) in faults
         else:
             # What was let in can be told to others, and they read the same.
-            assert Frames("blue").open(Frames("blue").stream(again)) == again
+            assert Frames("blue", KEYRING).open(Frames("blue", KEYRING).stream(again)) == again
 
     def test_errors_contain_no_keys(self):
         for secret in (KEY, KEYRING, Frames("blue", KEYRING)):

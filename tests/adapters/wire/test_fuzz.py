@@ -46,13 +46,17 @@ def forgets_what_it_heard(monkeypatch):
 
 
 def believes_every_frame(monkeypatch):
-    monkeypatch.setattr(Frames, "_open_plain", lambda _, frame: frame[8:])
+    sealed = Frames._open_sealed
+    monkeypatch.setattr(frames, "_PLAIN", None)
+    monkeypatch.setattr(
+        Frames, "_open_sealed", lambda one, frame: sealed(one, frame) if frame[3] else frame[8:]
+    )
     return "plain: heard"
 
 
 def believes_every_cluster(monkeypatch):
     make = Frames.__init__
-    monkeypatch.setattr(Frames, "__init__", lambda self, _, keyring=None: make(self, "x", keyring))
+    monkeypatch.setattr(Frames, "__init__", lambda self, _, keyring: make(self, "x", keyring))
     return "wrong cluster: heard"
 
 
