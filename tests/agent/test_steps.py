@@ -206,7 +206,8 @@ def toy(environment, tmp_path, monkeypatch):
     monkeypatch.setenv("PIP_CONFIG_FILE", os.devnull)
     pip = Pip({"package": "toy", "venv": str(environment)})
     asyncio.run(pip.install(context("install", "1.0", "0")))
-    shutil.rmtree(environment / ".peerupgrade-before", ignore_errors=True)  # of an earlier test
+    for backup in environment.glob(".peerupgrade-[be]*"):  # of earlier tests
+        shutil.rmtree(backup)
     yield pip
     (environment / ".peerupgrade-installs").unlink(missing_ok=True)
 
@@ -446,14 +447,37 @@ def test_the_previous_release_is_prepared_without_an_index(toy, monkeypatch):
     assert installed(toy) == "1.0"
 
 
-def test_a_rollback_keeps_what_others_have_installed_since(toy, environment, tmp_path):
-    asyncio.run(toy.install(context("install")))
+def test_dependencies_come_back_after_a_failed_fix_and_a_pip_install(toy, environment, tmp_path):
+    put_package(tmp_path, "till", "1.0", "money")
+    put_package(tmp_path, "money", "1.0")
+    till = Pip({"package": "till", "venv": str(environment)})
+    asyncio.run(till.install(context("install", "1.0", "0")))
+    good = listed(environment)
+    put_package(tmp_path, "money", "2.0")
+    for before, version in (("1.0", "2.0"), ("2.0", "2.1")):
+        put_package(tmp_path, "till", version, "money>=2")
+        asyncio.run(till.install(context("install", version, before)))
     put_package(tmp_path, "tool", "3.0")
-    asyncio.run(
-        Pip({"package": "tool", "venv": str(environment)}).install(context("install", "3.0"))
-    )
-    asyncio.run(toy.install(context("install", "1.0", "2.0")))
-    assert {"toy 1.0", "tool 3.0"} <= listed(environment)
+    subprocess.run([environment / "bin/python", "-m", "pip", "install", "tool"], check=True)
+    asyncio.run(till.install(context("install", "1.0", "2.1")))
+    assert listed(environment) == good
+
+
+def test_the_last_five_releases_have_a_backup_until_an_earlier_one_is_restored(tmp_path):
+    copy, code = EnvironmentCopy(tmp_path), tmp_path / "code"
+
+    def kept():
+        return [number for number in range(20) if copy.has(f"app=={number}")]
+
+    for number in (*range(12), 11, 11):
+        code.unlink(missing_ok=True)
+        code.write_text(str(number))
+        copy.take(f"app=={number}")
+    assert kept() == [7, 8, 9, 10, 11]
+    assert len(list(tmp_path.glob(".peerupgrade-*"))) == 5
+    for _ in range(2):
+        copy.restore("app==9")
+        assert (code.read_text(), kept()) == ("9", [7, 8, 9])
 
 
 def listed(environment):
@@ -648,5 +672,5 @@ def test_an_environment_from_the_image_of_a_container_is_restored(tmp_path, monk
         rename(source, target)
 
     monkeypatch.setattr(type(tmp_path), "rename", as_on_overlayfs)
-    copy.restore()
+    copy.restore("app==1.0")
     assert [path.name for path in (tmp_path / "lib").iterdir()] == ["old.py"]

@@ -1,9 +1,12 @@
-"""A copy of a virtual environment as it was before an installation.
+"""Copies of a virtual environment as it was before each of the last installations.
 
 pip restores only the package whose installation has failed, and a later installation of the earlier
-version keeps newer dependencies. The copy brings everything back, without an index. Its files are
+version keeps newer dependencies. A copy brings everything back, without an index. Its files are
 hard links, which need no space until pip replaces the originals: pip writes new files, and never
 changes old ones.
+
+The copies form a stack. Restoring one discards the newer ones, so that a release which was rolled
+back is installed afresh if it is tried again.
 """
 
 from __future__ import annotations
@@ -18,37 +21,30 @@ from peerupgrade.base.reading import bounded
 from peerupgrade.errors import DiskError
 
 _OWN = ".peerupgrade-"  # prefix of the files that the pip steps keep in the environment
+_EARLIER = f"{_OWN}earlier-"  # and a number, which is higher for newer backups
+_BACKUPS_MAX = 5
 
 
 class EnvironmentCopy:
-    """A backup of a virtual environment, kept inside it, with which an installation is undone."""
+    """The backups of a virtual environment, kept inside it, by which installations are undone."""
 
     def __init__(self, venv: Path) -> None:
         self._venv = venv
-        self._copy = venv / f"{_OWN}before"
+        self._copy = venv / f"{_OWN}before"  # the newest backup, and the only one that 0.6.0 knows
 
-    def has(self, package: str, since: str | None = None) -> bool:
-        """Return whether the backup contains a package, `NAME==VERSION`, and may be restored.
-
-        `since` lists the packages that are installed now. If they differ from those after the
-        upgrade, the result is False, because a restore would also undo later changes. None skips
-        this comparison, as after an unfinished upgrade.
-        """
-        label, left = self._copy / "package", self._copy / "left"
-        if not label.exists() or bounded.file_text(label) != package:
-            return False
-        return since is None or (left.exists() and bounded.file_text(left) == since)
+    def has(self, package: str) -> bool:
+        """Return whether a backup contains a package, `NAME==VERSION`."""
+        return package in map(_label, self._backups())
 
     def installed(self, packages: str) -> None:
-        """Save the list of packages after an installation, which `has` compares later."""
+        """Save the list of packages after an installation, without which 0.6.0 restores nothing."""
         (self._copy / "left").write_text(packages, encoding="utf-8")
 
     def take(self, package: str) -> None:
         """Back up the environment before `NAME==VERSION` is replaced, or raise `DiskError`."""
         partial = self._venv / f"{_OWN}before.new"
         try:
-            for old in (partial, self._copy):
-                shutil.rmtree(old, ignore_errors=True)
+            shutil.rmtree(partial, ignore_errors=True)
             shutil.copytree(
                 self._venv,
                 partial / "files",
@@ -57,6 +53,7 @@ class EnvironmentCopy:
                 copy_function=_link,
             )
             (partial / "package").write_text(package, encoding="utf-8")
+            self._make_room(package)
             partial.rename(self._copy)
         except OSError as error:  # also shutil.Error
             reason = error.strerror or str(error)[:200]
@@ -65,8 +62,27 @@ class EnvironmentCopy:
                 hint=WRITABLE_HINT,
             ) from error
 
-    def restore(self) -> None:
-        """Restore the virtual environment from the backup; an interrupted call can be repeated."""
+    def _make_room(self, package: str) -> None:
+        """Free the place of the newest backup, and discard those that are no longer needed."""
+        kept = [one for one in self._backups() if _label(one) not in (package, "")]
+        for backup in {*self._backups()} - {*kept[: _BACKUPS_MAX - 1]}:
+            _discard(backup)
+        if self._copy.exists():
+            number = max(map(_number, self._venv.glob(f"{_EARLIER}*")), default=0) + 1
+            self._copy.rename(self._venv / f"{_EARLIER}{number}")
+
+    def _backups(self) -> list[Path]:
+        """Return the directories of the backups, newest first."""
+        earlier = sorted(self._venv.glob(f"{_EARLIER}*"), key=_number, reverse=True)
+        return [self._copy, *earlier] if self._copy.exists() else earlier
+
+    def restore(self, package: str) -> None:
+        """Restore the backup that `has` has found; an interrupted call can be repeated."""
+        for backup in self._backups():
+            if _label(backup) == package:
+                backup.rename(self._copy)
+                break
+            _discard(backup)
         new, old = self._venv / f"{_OWN}new", self._venv / f"{_OWN}old"
         for directory in (new, old):
             shutil.rmtree(directory, ignore_errors=True)
@@ -81,6 +97,21 @@ class EnvironmentCopy:
             entry.rename(self._venv / entry.name)
         shutil.rmtree(old)
         new.rmdir()
+
+
+def _label(backup: Path) -> str:
+    """Return the `NAME==VERSION` that a backup contains; "" if it is partly deleted."""
+    label = backup / "package"
+    return bounded.file_text(label) if label.exists() else ""
+
+
+def _number(backup: Path) -> int:
+    return int(backup.name.removeprefix(_EARLIER))
+
+
+def _discard(backup: Path) -> None:
+    (backup / "package").unlink(missing_ok=True)  # first, so that a remainder is never restored
+    shutil.rmtree(backup)
 
 
 def _clear_away(entry: Path, trash: Path) -> None:

@@ -2,8 +2,8 @@
 
 Before pip runs, the environment is copied, and a marker file contains the previous version. If pip
 fails, or the file is found later, the copy is restored before any version is reported. So a partly
-installed version never counts. A rollback restores the copy, too: with it, all dependencies come
-back as they were.
+installed version never counts. A rollback restores such a copy, too: with it, all dependencies
+come back as they were.
 
 Before an upgrade, pip collects the wheels of the version and of all that it needs in a directory of
 the environment. The installation then needs no index.
@@ -85,8 +85,8 @@ class Pip:
         ran = await self._call("wheel", "--wheel-dir", str(partial), wanted)
         if _NO_WHEEL in ran.output:  # older releases of pip can install it all the same
             ran = await self._call("download", "--dest", str(partial), wanted)
-        if ran.status != 0 and self._copy.has(wanted, self._packages()):
-            return f"{wanted} is ready in the backup of {self._venv}"  # a rollback needs no index
+        if ran.status != 0 and self._copy.has(wanted):
+            return f"{wanted} is ready in a backup of {self._venv}"  # a rollback needs no index
         if ran.status != 0:
             raise ProgramError(f"pip cannot get {wanted}", hint=_cause(ran))
         _check_room(partial)
@@ -98,7 +98,7 @@ class Pip:
     async def install(self, context: TurnContext) -> str:
         """Install the requested version of the package, and undo the installation if it fails.
 
-        The environment is backed up before each installation. If that backup has the requested
+        The environment is backed up before each installation. If a backup has the requested
         version, as in a rollback, it is restored. Otherwise pip installs the wheels that `prepare`
         has downloaded, or uses its index if there are none. Return a status message for operators.
 
@@ -109,9 +109,9 @@ class Pip:
         await self._restore()
         wanted = f"{self._package}=={context.version}"
         async with self._pip:
-            if self._copy.has(wanted, self._packages()):
+            if self._copy.has(wanted):
                 _write(self._marker, context.version)
-                await asyncio.to_thread(self._copy.restore)
+                await asyncio.to_thread(self._copy.restore, wanted)
                 self._marker.unlink()
                 if self._has(context.version):  # a stored backup may be labelled wrongly
                     return f"{wanted} in {self._venv}, as it was before"
@@ -157,7 +157,7 @@ class Pip:
             previous = bounded.file_text(self._marker)
             if self._copy.has(f"{self._package}=={previous}"):
                 log.warning("pip did not finish in %s: %s is restored", self._venv, previous)
-                await asyncio.to_thread(self._copy.restore)
+                await asyncio.to_thread(self._copy.restore, f"{self._package}=={previous}")
                 self._marker.unlink()
 
     async def _run(
