@@ -206,6 +206,19 @@ def test_a_script_may_feed_only_the_first_answers(run, terminal, more):
     assert (code, probes()) == (ExitCode.OK, (more, "", ""))
 
 
+def test_the_cluster_gets_only_a_name_that_is_given(run, terminal):
+    def written(directory, *options):
+        assert run("init", directory, *options)[0] == ExitCode.OK
+        return read_configuration({}, f"{directory}/peerupgrade.toml").settings_with("1").cluster
+
+    given = ("--name=n1", "--store=", "--installed-command=v", "--run=")
+    assert written("unnamed", *given) == "default"
+    assert written("named", *given, "--cluster=shop") == "shop"
+    assert run("init", *given, "--cluster=a b")[0] == ExitCode.USAGE
+    terminal("n1\n\n\n\n\n\nblog\n")
+    assert written("asked") == "blog"
+
+
 def test_a_script_with_the_first_options_is_asked_nothing(run, terminal):
     run("init", "--name=n1", "--store=", "--installed-command=v", "--run=", "--version-command=w")
     assert probes() == ("", "", "w")

@@ -138,6 +138,15 @@ def test_both_spellings_work_and_a_release_that_was_cleaned_up_is_built_again(de
     assert releases_seen(desk) <= {"1.0.0", "1.1.0", "2.0.0"}
 
 
+def test_a_running_host_is_not_moved_to_another_cluster(desk):
+    printed = desk.run(
+        "sed '/^cluster =/d' hosts.toml >other.toml\n"
+        "sh install-on-hosts peerupgrade-*.whl other.toml root@web3 2>&1 || true"
+    )
+    assert 'Write cluster = "myapp" in the settings' in printed
+    assert "myapp" in desk.run("ssh root@web3 grep ^cluster /etc/peerupgrade/peerupgrade.toml")
+
+
 def test_a_unit_for_the_workstation_and_unreadable_settings_are_repaired(desk):
     desk.run(
         "peerupgrade init >/dev/null\n"

@@ -30,6 +30,7 @@ from peerupgrade.base.reading.sources import HOST, host_name
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError
+from peerupgrade.settings import check_name
 
 _SERVICE_USER = "peerupgrade"
 _HEALTHY_AFTER_S = 2  # the default is for a program of which only its uptime is known
@@ -46,6 +47,10 @@ _QUESTIONS = {
     "installed_command": "Command that prints the installed version",
     "run": "Command of the program that the agent runs (empty: it runs by itself)",
 }
+_CLUSTER_QUESTION = (
+    "Name of the cluster, the same on all hosts of this application and on no others"
+    " (empty: default)"
+)
 _HEALTH_QUESTION = "URL that answers if the program is healthy (empty: none)"
 _VERSION_QUESTION = "URL or command that tells which version the program runs (empty: none)"
 # Directories that the unit hides from its program, unless that is there.
@@ -66,6 +71,9 @@ def init(  # noqa: PLR0913 - each is an option
     *,
     name: Annotated[_Text, Parameter(help="Name of the node. Default: the host's name.")] = None,
     store: Annotated[_Text, Parameter(help="URL of the store.")] = None,
+    cluster: Annotated[
+        _Text, Parameter(help="Name of the cluster. Each application on a store needs its own.")
+    ] = None,
     installed_command: Annotated[
         _Text, Parameter(help="Command that prints the installed version.")
     ] = None,
@@ -90,7 +98,7 @@ def init(  # noqa: PLR0913 - each is an option
 
     Examples:
         peerupgrade init
-        peerupgrade init /etc/peerupgrade --name n1 --run "myapp --port 80"
+        peerupgrade init /etc/peerupgrade --cluster shop --run "myapp --port 80"
     """
     given = {"name": name, "store": store, "installed_command": installed_command, "run": run}
     settings = directory.resolve() / "peerupgrade.toml"
@@ -111,11 +119,14 @@ def init(  # noqa: PLR0913 - each is an option
         return _ask(question, "") if is_answering else ""
 
     probes = _probes(health_url, version_url, version_command, ask_more)
-    answers |= probes
+    # A name that was made up here would keep a further host out of its cluster.
+    answers |= {"cluster": ask_more(_CLUSTER_QUESTION) if cluster is None else cluster} | probes
     for setting, value in answers.items():
         if value != value.encode(errors="replace").decode():
             raise ConfigError(f"{setting} is not valid text", hint="give it in UTF-8")
         check(setting, value, DECLARED[setting].kind)
+    if answers["cluster"]:
+        check_name("cluster", answers["cluster"])
     AgentSettings(**probes)  # refuses a probe with which no agent would start
     directory.mkdir(parents=True, exist_ok=True)
     user = _user(runs_program=bool(answers["run"]))
