@@ -330,8 +330,7 @@ class Settings:
         about(
             GOSSIP,
             f"Gossip on port {GOSSIP_PORT} of all interfaces, UDP and TCP, unless gossip is given."
-            " Take the key from the store, unless keyring is given; anyone who can read the store"
-            " can then read and forge gossip.",
+            " Without keyring, anyone who can read the store can read and forge gossip.",
         ),
     ] = False
     gossip: Annotated[
@@ -362,8 +361,8 @@ class Settings:
         PATH,
         about(
             GOSSIP,
-            "File with the gossip keys. Beyond loopback, gossip needs this file or"
-            " gossip_between_machines.",
+            "File with the gossip keys. Without it, the key comes from the store. Beyond loopback,"
+            " gossip needs this file or gossip_between_machines.",
         ),
     ] = ""
 
