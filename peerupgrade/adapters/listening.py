@@ -113,13 +113,6 @@ class ListeningSockets:
             else:
                 _attach(listener, [_NEWER])
 
-    def leads_here(self, port: int | None) -> bool:
-        """Return True if one of these sockets listens on this TCP port."""
-        return any(
-            not is_path(name) and listener.getsockname()[1] == port
-            for name, listener in self._sockets.items()
-        )
-
     def probe(self, target: tuple[Any, ...]) -> socket.socket:
         """Make the only client socket that reaches a new release before its takeover.
 

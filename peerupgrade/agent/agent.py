@@ -49,6 +49,7 @@ from peerupgrade.agent.probes.health_probes import (
 from peerupgrade.agent.probes.installed_version import read_installed
 from peerupgrade.agent.probes.lowest_supported import lowest_supported_by, with_support_check
 from peerupgrade.agent.probes.program_starts import ProbedPorts, ProgramStarts, restart_check
+from peerupgrade.agent.probes.takeover_probes import reach_checks
 from peerupgrade.agent.program import signals
 from peerupgrade.agent.program.handover import (
     Handover,
@@ -71,8 +72,8 @@ from peerupgrade.agent.steps import (
 from peerupgrade.agent.upgrading.acting_command import ActingCommand
 from peerupgrade.agent.upgrading.hook_commands import HookCommand
 from peerupgrade.agent.upgrading.install_stop import InstallStop
-from peerupgrade.agent.upgrading.slot_drain import SlotDrain
 from peerupgrade.agent.upgrading.step_commands import step_commands
+from peerupgrade.agent.upgrading.stop_drain import StopDrain
 from peerupgrade.agent.upgrading.tasks import with_tasks
 from peerupgrade.api.listener import Listener, open_listener
 from peerupgrade.base.reading import texts
@@ -307,9 +308,9 @@ class Agent:
             if url:
                 log.info("%s: The HTTP interface listens at %s", self._node.settings.name, url)
             self._report_to_service_manager(stack)
-            slot_drain = SlotDrain(self._node, self._turn_steps, state_directory(self.settings))
+            stop_drain = StopDrain(self._node, self._turn_steps, state_directory(self.settings))
             if self._program is not None:
-                slot_drain.start()
+                stop_drain.start(is_running=self._program.is_adopted)
                 self._program.start(self._node, url)
                 stack.push_async_callback(self._program.stop)
             self._handle_early_signals()
@@ -321,15 +322,15 @@ class Agent:
                 if must_be_admitted and self._first_signal is not None:
                     await finishes_within(self._node.wait_admitted(), self.settings.stop_timeout_s)
             finally:
-                await slot_drain.stop()
+                await stop_drain.stop()
             if self._is_replaced and self._first_signal is None:
                 stack.pop_all()
                 await self._hand_over(url)
             self._service_manager.notify(STOPPING="1", STATUS="stopping")
             await self._install_stop.finish(self.settings.name, self.settings.stop_timeout_s)
-            if self._program is not None:
+            if self._program is not None and self._program.has_run:
                 stop_s = self._own.run_stop_s + self.settings.stop_timeout_s
-                await slot_drain.drain(self._service_manager, self._own.step_timeout_s + stop_s)
+                await stop_drain.drain(self._service_manager, self._own.step_timeout_s, stop_s)
         log.info("%s: The agent has stopped.", self._node.settings.name)
         return ExitCode.OK
 
@@ -470,6 +471,8 @@ class Agent:
             self._starts.report = node.program_started
             if self._ports:  # it comes first, because no probe runs after one that has failed
                 probes.insert(0, Probe("", self._starts.probe))
+        if self._program is not None:
+            probes[:0] = reach_checks(own, self._program.targets, node.report_probes_miss)
         if self._ports and not own.run:
             restarted = partial(node.program_changed, ProgramState.RESTARTED)
             probes.append(restart_check(self._ports, restarted))

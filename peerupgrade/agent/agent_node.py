@@ -32,7 +32,7 @@ from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.rollout.interruptions import Ending
-from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.errors import ConfigError, PeerUpgradeError
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.operators.failing_commands import report_failing_commands
 from peerupgrade.runtime.operators.receivers import Notifying
@@ -124,8 +124,15 @@ class AgentNode(Node):
 
     def program_started(self, last_start: LastStart | None) -> None:
         """Report with which release the program was last started."""
+        self._report_process(last_start=last_start)
+
+    def report_probes_miss(self, all_miss: bool) -> None:
+        """Report whether no probe would reach a new release before its takeover."""
+        self._report_process(probes_miss=all_miss)
+
+    def _report_process(self, **changes: object) -> None:
         process = self._internals.membership.process
-        self._internals.feed(ProcessSeen(msgspec.structs.replace(process, last_start=last_start)))
+        self._internals.feed(ProcessSeen(msgspec.structs.replace(process, **changes)))
 
     def note_prepare_only_checks(self) -> None:
         """Tell the node, before it starts, that its prepare step cannot bring a release back."""
@@ -226,7 +233,7 @@ class AgentNode(Node):
 
         That begins with the upgrade's drain step. But while this step reports that it is waiting,
         for example for Kubernetes to allow an eviction, the node still serves and the result is
-        False. It is also True once the agent drains the program for a planned stop.
+        False. It is also True once the agent drains the program in order to stop.
         """
         if self.drains_to_stop:
             return True
@@ -247,18 +254,33 @@ class AgentNode(Node):
         progress = self._internals.membership.disk.newest.turn_progress
         return progress is not None and progress.stops_first
 
+    @property
+    def is_in_running_turn(self) -> bool:
+        """True if a step of the node's turn is running, or the turn has taken it out of service."""
+        progress = self._internals.membership.disk.newest.turn_progress
+        if progress is None:
+            return False
+        return progress.state is TurnState.RUNNING or progress.is_out_of_service
+
+    @property
+    def tries_release(self) -> bool:
+        """True if the node's turn installs a release that may be bad, as in an upgrade."""
+        progress = self._internals.membership.disk.newest.turn_progress
+        if progress is None or progress.kind.keeps_version:
+            return False
+        return not progress.is_restoring and progress.undo_began is None
+
     async def has_slot_of_operator(self) -> bool:
-        """Ask whether an operator or a script has this node's slot, or raise `UnavailableError`."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(self.settings.stop_timeout_s):
-                reply = await self._internals.connected.ports.store.call(ReadSnapshot())
+        """True if the store says that an operator or a script has this node's slot."""
+        with suppress(PeerUpgradeError):
+            reply = await self._internals.connected.ports.store.call(ReadSnapshot())
             if isinstance(reply, SnapshotRead):
                 slot = reply.snapshot.slots.get(self.settings.name)
                 return slot is not None and not slot.rollout_id
-        raise UnavailableError("the store does not say whether the slot of this node is taken")
+        return False
 
     async def wait_undrain_due(self) -> bool:
-        """Wait until a program that was drained for a planned stop is healthy, and return True.
+        """Wait until a program that awaits the undrain step of its start is healthy; return True.
 
         Return False as soon as a rollout has drained the node, which then decides when to undrain.
         """

@@ -12,6 +12,7 @@ from peerupgrade.errors import ExitCode
 from tests.acceptance.agents import eventually
 from tests.support.activation import RUN_ACTIVATED
 from tests.support.ports import free_port
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.asyncio,
@@ -19,10 +20,7 @@ pytestmark = [
 ]
 
 
-@asynccontextmanager
-async def serving(agents, address=None, **settings):
-    """One node with a service that answers, and clients that ask it all the time."""
-    address = address or f"127.0.0.1:{free_port()}"
+def settings_of(agents, address):
     written = agents.directory / "a.version"
     given = {
         "run": RUN_ACTIVATED,
@@ -30,9 +28,15 @@ async def serving(agents, address=None, **settings):
         "install_command": f"""sh -c 'echo "$PEERUPGRADE_VERSION" > {written}'""",
         "step_timeout_s": "60",
     }
-    if "/" not in address:
-        given["health_url"] = f"http://{address}/health"
-    agents.start("a", **given | settings)
+    return given if "/" in address else given | {"health_url": f"http://{address}/health"}
+
+
+@asynccontextmanager
+async def serving(agents, address=None, **settings):
+    """One node with a service that answers, and clients that ask it all the time."""
+    address = address or f"127.0.0.1:{free_port()}"
+    given = settings_of(agents, address) | settings
+    agents.start("a", **{name: value for name, value in given.items() if value})
     await eventually(lambda: answers(address))
     await agents.until("a", ("a", "alive"))
     async with under_load(address) as load:
@@ -91,6 +95,42 @@ async def test_giving_up_keeps_the_rejected_release_away(agents, words):
     assert (load.failed, set(load.answers)) == ({}, {"1.0"})
     assert _log(agents).count("runs as process") == 1, "the same process has served all the time"
     assert (agents.directory / "a.version").read_text().strip() == "1.0", "for its next start"
+
+
+async def test_an_upgrade_that_no_probe_would_reach_is_refused(agents):
+    async with serving(agents, health_url="", health_command="true") as load:
+
+        async def is_blind():
+            _, plan, _ = await agents.ask("a", "upgrade", "plan", "2.0")
+            return "blind" in [one["code"] for one in plan["blockers"]]
+
+        await eventually(is_blind)
+        code, _, said = await upgrade(agents, "2.0")
+        assert code == ExitCode.REFUSED
+        assert "set health_url or health_address to a port of run_listen" in said
+    agents.signal("a", signal.SIGTERM)
+    advised = {"health_url": "", "health_command": "true", "health_address": load.address}
+    async with serving(agents, load.address, **advised):
+        code, _, said = await upgrade(agents, "2.0")
+        assert code == ExitCode.OK, said
+
+
+@pytest.mark.parametrize("release", ["2.0", "4.0"])
+async def test_a_release_needs_its_probes_even_if_the_agent_dies_meanwhile(agents, release):
+    slowly = {"healthy_after_s": "3", "step_timeout_s": "8"}
+    async with serving(agents, **slowly) as load:
+        await agents.ask("a", "upgrade", "start", release, "--on-unhealthy", "all")
+        await until(lambda: _log(agents).count("1 at ") == 2)  # each release prints that
+        agents.signal("a", signal.SIGKILL)
+        agents.start("a", **settings_of(agents, load.address) | slowly)
+
+        async def has_ended():
+            _, status, _ = await agents.ask("a", "upgrade", "status")
+            return status and status["last_rollout"]
+
+        await eventually(has_ended)
+        assert await answers(load.address) == ("2.0" if release == "2.0" else "1.0")
+    assert not [failure for failure in load.failed if "500" in failure]
 
 
 async def test_the_agent_is_replaced_before_the_upgrade(agents):

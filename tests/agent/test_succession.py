@@ -12,9 +12,12 @@ import pytest
 from benchmarks.load import Load
 from peerupgrade.agent.commands.missing_programs import missing_programs
 from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.agent.probes.takeover_probes import reach_checks
 from peerupgrade.agent.program.supervisor import Supervisor
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.driving.waiters import finishes_within
+from peerupgrade.runtime.program.health_checks import Received
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from tests.agent.test_supervisor import Away
 from tests.support.activation import RUN_ACTIVATED
@@ -36,6 +39,7 @@ class Service:
     def __init__(self, directory, address=None, context=CONTEXT, **settings):
         self.load, self.context = Load(address or f"127.0.0.1:{free_port()}"), context
         self.node, self.versions = Away(), ["1.0"]
+        self.node.tries_release, self.answered = True, set()
         given = {"healthy_after_s": 0.5, "step_timeout_s": 20.0, "run_stop_s": 5.0} | settings
         listen = (self.load.address,)
         self.program = Supervisor(
@@ -66,9 +70,13 @@ class Service:
 
     async def answers(self):
         try:
-            return await self.load.ask()
-        except OSError:
+            answer = await self.load.ask()
+        except OSError as error:
+            if "500" in str(error):
+                self.answered.add("500")
             return None
+        self.answered.add(answer)
+        return answer
 
     @property
     def processes(self):
@@ -98,8 +106,9 @@ async def test_it_takes_over_from_a_running_one(tmp_path):
     assert service.processes == []
 
 
-async def test_clients_of_a_program_that_crashes_meanwhile_get_the_next_one(tmp_path):
+async def test_in_a_rollback_the_clients_of_a_program_that_crashes_get_the_next_one(tmp_path):
     service = await Service(tmp_path).start()
+    service.node.tries_release = False
     earlier = service.program._run.process.pid
     restarting = asyncio.create_task(service.restart())
     await service.until_beside()
@@ -235,29 +244,105 @@ async def test_a_probe_through_a_proxy_is_sent_to_the_new_socket(tmp_path, addre
     await stays_away(Service(tmp_path, address, broken, **given), "returned status 500")
 
 
-@pytest.mark.parametrize(("page", "warns"), [("health", False), ("elsewhere", True)])
-async def test_a_proxy_that_changes_the_path_blocks_no_release(
-    tmp_path, address, page, warns, caplog
-):
-    url = f"http://127.0.0.1:{free_port()}/{page}"
-    service = await Service(tmp_path, address, health_url=url).start()
+async def test_one_probe_that_reaches_the_new_release_is_enough(tmp_path, address):
+    proxy = f"http://127.0.0.1:{free_port()}"
+    given = {"health_url": f"{proxy}/elsewhere", "version_url": f"{proxy}/version"}
+    service = await Service(tmp_path, address, **given).start()
     assert "has taken over" in await service.restart()
-    assert ("without its probe" in caplog.text) == warns
     await service.program.stop()
 
 
-async def test_a_command_that_names_the_socket_probes_the_new_release(tmp_path, caplog):
+async def test_a_release_that_no_probe_reaches_takes_over_only_in_a_rollback(tmp_path, address):
+    url = f"http://127.0.0.1:{free_port()}/elsewhere"
+    service = await Service(tmp_path, address, health_url=url, step_timeout_s=2.0).start()
+    with pytest.raises(ConfigError, match="no probe has reached it"):
+        await service.restart()
+    service.node.tries_release = False
+    assert "has taken over" in await service.restart()
+    await service.program.stop()
+
+
+async def lose_old_release(tmp_path, address, version, when):
+    """Begin the restart step, and kill the serving release `before` or `during` it."""
+    given = {"health_url": f"http://127.0.0.1:{free_port()}/", "step_timeout_s": 3.0}
+    service = await Service(tmp_path, address, replace(CONTEXT, version=version), **given).start()
+    earlier = service.program._run.process.pid
+    if when == "before":
+        os.kill(earlier, signal.SIGKILL)
+        await until(lambda: service.program._run is None)
+    restarting = asyncio.create_task(service.restart())
+    if when == "during":
+        await service.until_beside()
+        os.kill(earlier, signal.SIGKILL)
+        await until(lambda: service.program._run is None)
+    return service, restarting
+
+
+@pytest.mark.parametrize("when", ["before", "during"])
+async def test_a_bad_release_gets_no_client_if_the_old_one_dies(tmp_path, address, when):
+    service, restarting = await lose_old_release(tmp_path, address, "4.0", when)
+    while not restarting.done():
+        await finishes_within(service.answers(), 0.2)
+        await asyncio.sleep(0.01)
+    with pytest.raises(ConfigError, match="status 500, so it gets no request"):
+        await restarting
+    assert (service.answered, service.processes) == ({"1.0"}, [])
+    await service.program.stop()
+
+
+@pytest.mark.parametrize("when", ["before", "during"])
+async def test_a_good_release_takes_over_if_the_old_one_dies(tmp_path, address, when):
+    service, restarting = await lose_old_release(tmp_path, address, "2.0", when)
+    assert "has taken over" in await restarting
+    assert await service.answers() == "2.0"
+    service.context = replace(CONTEXT, task="restart")
+    assert "has taken over" in await service.restart(), "no socket was left open"
+    assert await service.answers() == "2.0"
+    await service.program.stop()
+    assert service.processes == []
+
+
+async def test_a_command_that_names_the_socket_probes_the_new_release(tmp_path):
     path = str(tmp_path / "app.sock")
     command = f"curl -fsS --unix-socket {path} http://localhost/"
     broken = replace(CONTEXT, version="4.0")
     service = Service(tmp_path, path, broken, health_command=command, step_timeout_s=3.0)
-    assert "health_command reaches" not in caplog.text
     await stays_away(service, "500")
 
 
-async def test_a_command_that_cannot_reach_the_new_release_is_named_at_the_start(tmp_path, caplog):
-    Service(tmp_path, health_command="true")
-    assert "health_command reaches a new release only after it has taken over" in caplog.text
+@pytest.mark.parametrize(
+    ("probe", "value", "misses"),
+    [
+        ("health_command", "true", [True]),
+        ("version_command", "echo 1.0", [True]),
+        ("health_address", "127.0.0.1:{other}", [True]),
+        ("health_url", "http://127.0.0.1:{proxy}/elsewhere", [True]),
+        ("health_url", "http://127.0.0.1:{proxy}/health", [False]),
+        ("health_url", "http://127.0.0.1:{other}/elsewhere", []),
+        ("health_url", "http://127.0.0.1:{own}/health", []),
+        ("health_address", "127.0.0.1:{own}", []),
+        ("verify_command", "true", []),
+    ],
+)
+async def test_the_serving_release_shows_whether_a_probe_would_reach(
+    tmp_path, probe, value, misses
+):
+    own, reported = free_port(), []
+
+    async def answer(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        writer.close()
+
+    proxy = await asyncio.start_server(answer, "127.0.0.1", free_port())
+    ports = {"own": own, "other": free_port(), "proxy": proxy.sockets[0].getsockname()[1]}
+    given = {probe: value.format(**ports)}
+    program = (await Service(tmp_path, f"127.0.0.1:{own}", **given).start()).program
+    for check in reach_checks(program._settings, program.targets, reported.append):
+        await check.ask(Received())
+    proxy.close()
+    assert reported == misses
+    await program.stop()
 
 
 @pytest.mark.parametrize(

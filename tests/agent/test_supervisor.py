@@ -30,7 +30,7 @@ class Away:
     """A node in its turn, as far as its program sees it."""
 
     operating = acting = None
-    unconfirmed = is_drained = keeps_program = is_returning = False
+    unconfirmed = is_drained = keeps_program = is_returning = tries_release = False
     state, installed = NodeState.AWAY, parse_version("2.0")
 
     def __init__(self):

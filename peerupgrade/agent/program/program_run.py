@@ -14,7 +14,7 @@ from pathlib import Path
 
 import psutil
 
-from peerupgrade.adapters.listening import ListeningSockets
+from peerupgrade.adapters.listening import ListeningSockets, is_path
 from peerupgrade.agent.commands.descendants import Descendants
 from peerupgrade.agent.commands.launch import start_program
 from peerupgrade.agent.config.command_line import (
@@ -25,7 +25,7 @@ from peerupgrade.agent.config.command_line import (
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.output.program_message import program_message
 from peerupgrade.agent.output.program_output import ProgramOutput
-from peerupgrade.agent.probes.takeover_probes import TakeoverProbes, warn_of_late_probes
+from peerupgrade.agent.probes.takeover_probes import TakeoverProbes
 from peerupgrade.agent.program.handover import AdoptedProcess, RunningProgram
 from peerupgrade.errors import ProgramError, UnavailableError
 
@@ -119,14 +119,23 @@ class ProgramRun:
                     log.warning("%s runs, but %s", self.where, await self.why_unused(address))
 
     async def until_healthy(
-        self, settings: AgentSettings, earlier: str, report_wait: Callable[[str], None]
+        self,
+        settings: AgentSettings,
+        old: ProgramRun | None,
+        report_wait: Callable[[str], None],
+        *,
+        is_untried: bool,
     ) -> None:
         """Wait until a new release is healthy; raise `ProgramError` if it exits or is late.
 
-        `earlier` is the version that serves meanwhile. `report_wait` shows the wait to operators.
+        `old` serves meanwhile, unless it ends. `report_wait` shows the wait to operators.
         """
         assert self.sockets is not None
-        probes = TakeoverProbes(settings, self.sockets, self.why_unused)
+
+        def old_serves() -> bool:
+            return old is not None and not old.exited.done()
+
+        probes = TakeoverProbes(settings, self.sockets, self.why_unused, old_serves, is_untried)
         healthy = asyncio.create_task(probes.until_passed(report_wait))
         try:
             await asyncio.wait((healthy, self.exited), return_when=asyncio.FIRST_COMPLETED)
@@ -140,7 +149,8 @@ class ProgramRun:
             healthy.cancel()
         message = program_message(await self.output.tail())
         printed = f'; it printed "{message}"' if message else ""
-        raise ProgramError(f"{self.where} {how}, so {earlier} goes on{printed}")
+        result = f"{old.versions[0]} goes on" if old and old_serves() else "it gets no request"
+        raise ProgramError(f"{self.where} {how}, so {result}{printed}")
 
 
 class ProgramStarter:
@@ -169,7 +179,6 @@ class ProgramStarter:
         self._marks = Descendants(name), Descendants(f"{name}-beside")
         # The sockets stay open after a crash, so that clients wait instead of being refused.
         self._sockets: ListeningSockets | None = None
-        warn_of_late_probes(settings)
 
     def where(self, version: str) -> str:
         """Return how messages name the program: by its release, and never by its command."""
@@ -190,11 +199,13 @@ class ProgramStarter:
         versions: tuple[str, str],
         variables: Mapping[str, str],
         beside: ProgramRun | None = None,
+        *,
+        is_hidden: bool = False,
     ) -> ProgramRun:
         """Start the program, after ending any processes that a killed agent has left behind.
 
-        `versions` are the release's installed and lowest supported version. The run `beside` which
-        it starts gets all connections until `use` is called with the new run.
+        `versions` are the release's installed and lowest supported version. If it `is_hidden`, it
+        gets no client until `use` is called with the new run. `beside` keeps running meanwhile.
 
         Raises:
             ProgramError: The program cannot be started.
@@ -203,10 +214,16 @@ class ProgramStarter:
         unused = [mark for mark in self._marks if beside is None or mark is not beside.descendants]
         for mark in unused:  # what a killed agent has left running
             await mark.end(grace_s=self.settings.run_stop_s, stop_signal=self.stop_signal)
-        sockets = self._sockets
-        if self.settings.run_listen and (beside is not None or sockets is None):
-            earlier = beside.sockets if beside is not None else None
-            sockets = ListeningSockets.open(self.settings.run_listen, earlier)
+        was_closed = self._sockets is None
+        if self.settings.run_listen and was_closed:
+            self._sockets = ListeningSockets.open(self.settings.run_listen)
+            self._sockets.take_over()
+        sockets, public = self._sockets, list[int]()
+        if is_hidden and sockets is not None:
+            # If the agent and the old release died, the new socket would be the only one at its
+            # port, and get all clients. So the new release keeps the public one open, too.
+            public = [fd for address, fd in sockets.descriptors.items() if not is_path(address)]
+            sockets = ListeningSockets.open(self.settings.run_listen, sockets)
         output, where = ProgramOutput(), self.where(versions[0])
         try:
             process = await start_program(
@@ -216,28 +233,35 @@ class ProgramStarter:
                 stdout=output.to,
                 stderr=STDOUT,
                 variables=variables,
-                keeps=(output.source,),
+                keeps=(output.source, *public),
                 stop_signal=self.stop_signal,
                 sockets=sockets,
             )
         except BaseException:
-            if sockets is not None and sockets is not self._sockets:
+            if sockets is not None and is_hidden:
                 sockets.close()
+            if was_closed:
+                self.close()
             raise
         finally:
             output.start()
         run = ProgramRun(where, process, versions, output, unused[0], sockets)
-        if beside is None and sockets is not None:
-            self.use(run)
+        if sockets is not None and not is_hidden:
             watching = asyncio.create_task(run.warn_if_unused(self.settings))
             run.exited.add_done_callback(lambda _task: watching.cancel())
         return run
 
-    def use(self, run: ProgramRun) -> None:
-        """Send all new connections to this run of the program, instead of the previous one."""
+    def use(self, run: ProgramRun) -> ListeningSockets | None:
+        """Send all new connections to this run of the program, and return the previous sockets."""
         assert run.sockets is not None
         run.sockets.take_over()
-        self._sockets = run.sockets
+        earlier, self._sockets = self._sockets, run.sockets
+        return earlier
+
+    def targets(self) -> list[str | tuple[str, int]]:
+        """Return where clients on this machine reach the program's sockets, if those are open."""
+        sockets = self._sockets
+        return [] if sockets is None else list(map(sockets.target, sockets.descriptors))
 
     async def end(self, run: ProgramRun) -> str:
         """Stop a run of the program with the configured signal and time limit; say how it ended."""

@@ -17,7 +17,8 @@ its upgrade, as long as the acting version cannot change. The restart step start
 beside the old one. Once the new release is healthy, it gets all new connections, and the old one
 finishes its requests and ends. If the upgrade is aborted before that, the old release keeps
 serving while the node reinstalls it. Only a rollback stops an unhealthy release first, because it
-may be what keeps the good one from becoming healthy.
+may be what keeps the good one from becoming healthy. The release of an upgrade needs its probes
+even if the old one has ended. A rollback or a restart then starts its release without delay.
 
 All processes that the program has started end with it. On Linux, the kernel ends the program if the
 agent is killed, unless the program has changed its user. The next agent adopts a program that is
@@ -46,7 +47,7 @@ from peerupgrade.agent.program.program_run import (
     ProgramStarter,
     UnstoppableError,
 )
-from peerupgrade.agent.program.program_succession import Succession
+from peerupgrade.agent.program.program_succession import Start, Succession
 from peerupgrade.agent.steps import TurnSteps
 from peerupgrade.base.backoff import Backoff
 from peerupgrade.base.reading import bounded
@@ -84,6 +85,8 @@ class Supervisor:
 
     Attributes:
         task: The supervising task. It runs until `stop`, and fails only after an internal error.
+        targets: Returns where the sockets of `run_listen` can be reached.
+        has_run: Whether this agent has started or adopted the program at least once.
         must_stop_first: Says whether the present turn rules out a takeover.
 
     Raises:
@@ -104,7 +107,9 @@ class Supervisor:
         self._read = read_installed
         self._waiters = Waiters()
         self._run: ProgramRun | None = None
-        self.succession = Succession(self._starter, self._log)
+        self.succession = Succession(self._starter, self._log, self._check)
+        self.targets = self._starter.targets
+        self.has_run = False
         self.must_stop_first: Callable[[], bool] = lambda: False
         self._is_starting = False  # a version was chosen, and its process is not there yet
         self._record = acting_file.with_name("program")  # describes the program for the next agent
@@ -287,17 +292,45 @@ class Supervisor:
         return note
 
     async def _restart(self, context: TurnContext) -> str | None:
-        old = self._run
-        if old is not None and self._goes_on() and not self.must_stop_first():
-            versions, variables = await self._read(), self._variables()
-            if versions == old.versions and TurnKind.of(context.task) is TurnKind.INSTALL:
-                self._in_turn = True
-                return f"the program has served with {versions[0]} all the time"
-            if await self.succession.replace(
-                old, versions, variables, self._switch_to, context.report_wait
-            ):
-                return f"{self._starter.where(versions[0])} has taken over"
-        return await call_step(self._limited("restart", self._stop_and_start), context)
+        is_untried = bool(self._settings.run_listen) and self._node.tries_release
+        while True:
+            old = self._run if self._goes_on() and not self.must_stop_first() else None
+            if old is None and is_untried:
+                await call_step(self._limited("restart", self._make_room), context)
+            if old is not None or is_untried:
+                note = await self._take_over(old, context, is_untried=is_untried)
+                if note is not None:
+                    return note
+            if not is_untried:
+                return await call_step(self._limited("restart", self._stop_and_start), context)
+
+    async def _take_over(
+        self, old: ProgramRun | None, context: TurnContext, *, is_untried: bool
+    ) -> str | None:
+        """Let the installed release take over once it is healthy; None if that was called off."""
+        versions, variables = await self._read(), self._variables()
+        if old and versions == old.versions and TurnKind.of(context.task) is TurnKind.INSTALL:
+            self._in_turn = True
+            return f"the program has served with {versions[0]} all the time"
+
+        def is_unwanted() -> bool:
+            return not self._may_try() if is_untried else self._run is not old
+
+        start = Start(versions, variables, context.report_wait, is_untried)
+        until_unwanted = partial(self._waiters.until, is_unwanted)
+        has_switched = await self.succession.replace(old, start, self._switch_to, until_unwanted)
+        return f"{self._starter.where(versions[0])} has taken over" if has_switched else None
+
+    def _may_try(self) -> bool:
+        """True if a release that has no clients yet may run in the node's turn."""
+        return not self._over and self._node.status().state in (NodeState.STARTING, NodeState.AWAY)
+
+    async def _make_room(self, _context: TurnContext) -> None:
+        """End the program if it still runs, and wait until the next release may be tried."""
+        self._in_turn = False
+        async with self._stopped():
+            pass
+        await self._waiters.until(self._may_try)
 
     async def _stop_and_start(self, _context: TurnContext) -> str:
         async with self._stopped():
@@ -340,12 +373,12 @@ class Supervisor:
     def _check(self) -> None:
         if self._node.operating is not None:
             self._in_turn, self._adopted = False, None
-        if self._is_gone() and not self._keeps_sockets():
+        if self._is_gone() and not (self._keeps_sockets() or self.succession.is_under_way):
             self._starter.close()
         self._waiters.notify()
 
     def _may_run(self) -> bool:
-        if self._stops_wanted or self._over:
+        if self._stops_wanted or self._over or (self._run is None and self.succession.is_under_way):
             return False
         if self._node.operating is not None:
             return self._run is not None or not self._node.is_drained
@@ -401,8 +434,8 @@ class Supervisor:
 
     async def _supervise(self) -> None:
         pause_s, loop = _RESTART.first_s, asyncio.get_running_loop()
-        while not self._over:
-            await self._waiters.until(lambda: self._may_run() or self._over)
+        while not self._over or self._run is not None:
+            await self._waiters.until(lambda: self._may_run() or self._over or not self._is_gone())
             began_s, crashes = loop.time(), self._crashes
             try:
                 await self._run_once()
@@ -428,7 +461,10 @@ class Supervisor:
         return f"Its next start is in {pause_s:g} s."
 
     async def _run_once(self) -> None:
-        """Run the program from its start, or from its adoption, to its end."""
+        """Run the program from its start, its adoption or its takeover, to its end."""
+        if self._run is not None:
+            await self._watch(self._run)
+            return
         if self._adopted is not None:
             await self._watch(self._starter.adopt(self._adopted))
             return
@@ -463,7 +499,7 @@ class Supervisor:
 
     async def _watch(self, run: ProgramRun) -> None:
         """Follow the program, and any release that replaces it, until it exits or has to stop."""
-        self._run, self._is_starting = run, False
+        self._run, self._is_starting, self.has_run = run, False, True
         watched = None
         try:
             while watched is not self._run:

@@ -44,7 +44,7 @@ from peerupgrade.core.model.versions import Version
 
 EXITS_MAX = 3  # after that many exits since its start, a program counts as crashing
 STEADY_S = 60.0  # a program that ran for this long did not exit soon after its start
-_DRAINED = "it was drained for a planned stop, and its undrain step has not succeeded yet"
+_DRAINED = "its undrain step has not succeeded since its agent was started or told to stop"
 _NOTE_CHARS_MAX = 400
 _NOTE_INTERVAL_S = 10.0  # between reports that differ only in their message
 
@@ -99,7 +99,7 @@ class Prober:
     _starting_note: str = STARTUP_NOTE
     _reported_s: float = 0.0
     _check_result: tuple[HealthState, str] = (HealthState.HEALTHY, "")  # from a rollout's checks
-    _is_drained: bool = False  # whether it was drained for a planned stop of its agent
+    _is_drained: bool = False  # whether it awaits an undrain step outside of a turn
     _failures_in_turn: int = 0  # consecutive failed probes since the node left service for its turn
     _down_in: str = ""  # see `Health`
 
@@ -323,7 +323,7 @@ class Prober:
         return self.supervision is not None and self._runs_since_s is None
 
     def is_only_drained(self, now: float) -> bool:
-        """True if the program was drained for a planned stop, and is healthy apart from that."""
+        """True if the program awaits the undrain step of its start, and is otherwise healthy."""
         return self.newest_note(now) == _DRAINED
 
     def _current_health(self, now: float) -> Health:
@@ -331,6 +331,7 @@ class Prober:
         results = [self._program_health(now), self._check_result]
         if self.probing is not None:
             results.append((self._probe_state, self._probe_note))
+        may_await_hooks = self._may_await_hooks(results)
         if self._is_drained:  # it comes last, so it is shown only if all else is healthy
             results.append((HealthState.UNKNOWN, _DRAINED))
         state, note = max(results, key=lambda source: WORSE[source[0]])
@@ -343,7 +344,7 @@ class Prober:
         required |= self.membership.config.bake_ms > 0
         unhealthy = [result for result in results if result[0] is HealthState.UNHEALTHY]
         by_checks = unhealthy == [self._check_result]
-        awaits_hooks = required and self._may_await_hooks(results)
+        awaits_hooks = required and may_await_hooks
         down_in, answers = self._down_in, self._received
         restarts = self.restarts - self._earlier_restarts
         return Health(state, note, required, restarts, by_checks, down_in, awaits_hooks, answers)

@@ -230,7 +230,7 @@ class ProgramState(StrEnum):
     EXITED = "exited"  # unexpectedly, or it could not be started
     STOPPED = "stopped"  # by the agent
     RESTARTED = "restarted"  # by another tool, and it answers again
-    DRAINED = "drained"  # for a planned stop of its agent, not by a rollout
+    DRAINED = "drained"  # around a stop or start of its agent, not by a rollout
     UNDRAINED = "undrained"
     STARTING = "starting"  # the application of an embedded node has begun its startup
 

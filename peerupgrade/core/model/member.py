@@ -187,6 +187,8 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         unattended: The due jobs that no member takes. Only a master reports them (R99).
         work: Its requests and jobs by name. An agent and a node of release 0.6.0 report None.
         last_start: Is reported only by an agent that must show which release its program runs.
+        probes_miss: Whether an agent with `run_listen` has probes, none of which would reach a new
+            release before that gets the clients.
     """
 
     failed: int = 0
@@ -207,6 +209,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     unattended: Annotated[tuple[DueJobs, ...], ANY] = ()
     work: Annotated[WorkReport | None, ANY] = None
     last_start: Annotated[LastStart | None, ANY] = None
+    probes_miss: Annotated[bool, ANY] = False
 
 
 NOTHING_SEEN = ProcessReport()

@@ -39,6 +39,10 @@ def _has_no_probe(member: Member) -> bool:
     return member.relies_on_probes and member.health is None
 
 
+def _probes_miss(member: Member) -> bool:
+    return member.process.probes_miss
+
+
 CAUSES = (
     Cause(
         _has_no_probe,
@@ -46,6 +50,12 @@ CAUSES = (
         "set health_url, health_address, health_command or verify_command",
     ),
     Cause(sees_only_redirects, "health_url gets only a redirect to another origin", AVOID_REDIRECT),
+    Cause(
+        _probes_miss,
+        "no probe reaches a new release before it takes over the sockets of run_listen",
+        "set health_url or health_address to a port of run_listen, or name its Unix socket in"
+        " health_command",
+    ),
 )
 
 

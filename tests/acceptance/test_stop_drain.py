@@ -1,4 +1,4 @@
-"""The guide's "Take a node down yourself", with the service of its tutorial."""
+"""An agent drains its program when it stops, and undrains it after its start."""
 
 import asyncio
 import signal
@@ -34,20 +34,19 @@ class Service:
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
         (self.home / "steps.sh").write_text(STEPS)
-        for name in ("ready", "steps"):
-            (self.home / name).touch()
+        (self.home / "steps").touch()
 
-    def start(self):
+    def start(self, **settings):
         self.agents.start(
             "a",
             cwd=self.home,
-            on_stop="stay",
             run=f"{sys.executable} {SERVER} {self.port} 1.0 none 0",
             health_url=f"http://127.0.0.1:{self.port}/",
             health_command="test ! -e sick",
             health_interval_s="0.2",
             drain_command="sh -e steps.sh",
             undrain_command="sh -e steps.sh",
+            **settings,
         )
 
     async def stop(self):
@@ -76,8 +75,10 @@ class Service:
 @pytest_asyncio.fixture
 async def service(agents):
     service = Service(agents)
-    service.start()
+    service.start(stop_timeout_s="2")
     await eventually(lambda: service.has_health("healthy"))
+    assert service.steps() == ["undrain"], "a new host is put into service"
+    (service.home / "steps").write_text("")
     assert await service.succeeds("slot take a --wait")
     return service
 
@@ -94,10 +95,27 @@ async def test_the_recipe_loses_no_request(service):
     assert steps == ["drain", "undrain"]
 
 
-@pytest.mark.trial
-async def test_a_stop_without_a_slot_runs_no_step(service):
+async def test_without_a_slot_the_drain_is_cut_short(service):
     assert await service.succeeds("slot return a --unused")
+    (service.home / "busy").touch()
     await service.stop()
+    assert service.steps() == ["drain"]
+    assert "cut short after 2 s" in (service.home / "a.log").read_text()
+    service.start()
+    await until((service.home / "ready").exists)
+
+
+@pytest.mark.trial
+async def test_with_a_slot_the_drain_takes_its_time(service):
+    (service.home / "steps.sh").write_text("sleep 4; echo drained >>steps")
+    await service.stop()
+    assert service.steps() == ["drained"]
+
+
+@pytest.mark.trial
+async def test_replacing_the_agent_runs_no_step(service):
+    await service.agents.replace("a")
+    await eventually(lambda: service.has_health("healthy"))
     assert service.steps() == []
 
 
@@ -131,10 +149,10 @@ async def test_a_rollout_takes_over_a_node_that_was_left_drained(service):
 
 
 @pytest.mark.trial
-async def test_without_the_store_a_node_is_undrained_and_can_stop(service, store):
+async def test_without_the_store_a_node_is_undrained_and_drained(service, store):
     await service.stop()
     await store.stop()
     service.start()
     await until((service.home / "ready").exists)
     await service.stop()
-    assert "is not drained" in (service.home / "a.log").read_text()
+    assert not (service.home / "ready").exists()
