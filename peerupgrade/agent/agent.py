@@ -241,6 +241,7 @@ class Agent:
             certain = self._is_restart_certain
             self._turn_steps = self._starts.watching(turn_steps, is_restart_certain=certain)
         self._may_fetch_releases = may_fetch_releases(steps, own.prepare_command)
+        self._replaces_pod = "kubernetes" in steps and not own.install_command
         self._program: Supervisor | None = None
         if own.run:
             acting_file = state_directory(settings) / "acting"
@@ -441,6 +442,8 @@ class Agent:
             node.let_catch_up()
         if not self._may_fetch_releases:
             node.note_prepare_only_checks()
+        if self._replaces_pod:
+            node.note_pod_replacement()
         node.notify(self._notifying)
         node.read_installed_with(self.read_versions)
         if own.label_commands:

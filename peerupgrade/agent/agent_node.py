@@ -134,6 +134,10 @@ class AgentNode(Node):
         process = self._internals.membership.process
         self._internals.feed(ProcessSeen(msgspec.structs.replace(process, **changes)))
 
+    def note_pod_replacement(self) -> None:
+        """Tell the node, before it starts, that its install step replaces its pod."""
+        self._internals.role.replaces_pod = True
+
     def note_prepare_only_checks(self) -> None:
         """Tell the node, before it starts, that its prepare step cannot bring a release back."""
         self._internals.role.prepare_only_checks = True

@@ -69,18 +69,18 @@ class GoingBackOrders:
 
     async def plan_downgrade(self, request: requests.PlanDowngrade) -> DowngradePlan:
         """Return whether the cluster can go back to a version."""
-        command = _command(await self._parse(request.version), request)
-        report = await self._view.report()
+        version, report = await self._parse(request.version), await self._view.report()
+        command = await self._checked(live_snapshot(report), version, request)
         return await self._plan(report, command, request.sample, installs=request.install)
 
     async def downgrade(self, request: requests.StartDowngrade) -> GoingBack:
         """Lower the acting version, unless that has happened, or also install the release."""
         version = await self._parse(request.version)
-        command = replace(_command(version, request), by=request.by, reason=request.reason)
-        if not request.install:
-            snapshot = live_snapshot(await self._view.report())
-            if await self._has_gone_back(snapshot, version):
-                return _repeated(snapshot)
+        snapshot = live_snapshot(await self._view.report())
+        if not request.install and await self._has_gone_back(snapshot, version):
+            return _repeated(snapshot)
+        command = await self._checked(snapshot, version, request)
+        command = replace(command, by=request.by, reason=request.reason)
         return await self._order(command, request.lossy, None, installs=request.install)
 
     async def _parse(self, version: str) -> Version:
@@ -94,10 +94,19 @@ class GoingBackOrders:
         else:
             with unusable():
                 version = going_back.default_version(snapshot)
-        command, is_named = _command(version, request), request.version is not None
+        command, is_named = await self._checked(snapshot, version, request), bool(request.version)
         is_lowered = await self._has_gone_back(snapshot, version)
         course = going_back.course_of(snapshot, command, is_named=is_named, is_lowered=is_lowered)
         return command, course
+
+    async def _checked(
+        self, snapshot: Snapshot, version: Version, request: requests.Downgrade | requests.Rollback
+    ) -> StartDowngrade:
+        """Return the command for a request, with a note of whether its release is unknown."""
+        strategy = strategy_of_request(request.strategy)
+        is_unknown = not request.allow_unknown and await self._unknown_release(snapshot, version)
+        command = StartDowngrade(version, "", "", strategy, request.skip, request.now)
+        return replace(command, converts_back=request.convert_back, is_unknown=bool(is_unknown))
 
     async def _has_gone_back(self, snapshot: Snapshot, version: Version) -> bool:
         known = going_back.has_gone_back(snapshot, version)
@@ -150,13 +159,6 @@ class GoingBackOrders:
             if version not in known:
                 known = known_releases(snapshot, scheme, await self._view.history(count))
         return unknown_release_warnings(version, known)
-
-
-def _command(version: Version, request: requests.Downgrade | requests.Rollback) -> StartDowngrade:
-    strategy = strategy_of_request(request.strategy)
-    return StartDowngrade(
-        version, "", "", strategy, request.skip, request.now, request.convert_back
-    )
 
 
 def _lowered_to(snapshot: Snapshot) -> str:

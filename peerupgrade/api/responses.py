@@ -531,7 +531,7 @@ def _warnings(snapshot: Snapshot | None, view: RolloutView | None) -> tuple[str,
         return ()
     pending = (part.member for part in view.members if part.state in ("waiting", "in_progress"))
     version = view.rollout.version if view.rollout.kind.can_be_rolled_back else None
-    return tuple(monitoring_warnings(snapshot, pending, view.rollout.strategy, version))
+    return tuple(monitoring_warnings(pending, view.rollout.strategy, version))
 
 
 def _rollout(

@@ -54,7 +54,7 @@ from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import rollout_of
 from peerupgrade.core.model.migration_notes import Migration
-from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.names import join_names, sort_naturally
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_changes
 from peerupgrade.core.model.versions import Version
@@ -63,11 +63,12 @@ from peerupgrade.core.planning.expected_blockers import command_fails
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.freezes import AddFreeze, ChangeFreezes, RemoveFreeze
-from peerupgrade.core.raising.hold_orders import released_by
+from peerupgrade.core.raising.hold_orders import allowed_by, released_by
 from peerupgrade.core.raising.migration_orders import MigrationOrder
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
+from peerupgrade.core.rollout.defaults import unchosen_options
 from peerupgrade.core.rollout.script_slots import with_budget_left
 from peerupgrade.errors import ConfigError, DataError, RefusedError, UnavailableError
 from peerupgrade.guide.html import html_page, search_page
@@ -297,6 +298,9 @@ class Handlers:
         after = changed(await self._view.submit(order))
         released = tuple(map(status.Hold.of, released_by(order, before) if before else ()))
         text = release_text(request.owner or request.by, len(released))
+        if allowed := join_names(list(map(str, allowed_by(order, before))) if before else ()):
+            text = f"{text}, and " if released else ""
+            text += f"hosts may start with {allowed} again"
         return status.Released(**msgspec.structs.asdict(after), released=released, shown_text=text)
 
     @_answers(Contract.end_bake)
@@ -528,6 +532,7 @@ class Handlers:
             report.blockers,
             liveness,
             rehearsals,
+            unchosen=unchosen_options(changes_of_request(request.strategy)),
             failing=[
                 command_fails(name, problem.message, problem.hint)
                 for name in sort_naturally(failing.keys() & snapshot.members.keys())
@@ -575,6 +580,7 @@ class Handlers:
                 request.skip,
                 lowest,
                 request.prepare_only,
+                unchosen_options(changes_of_request(request.strategy)),
             )
         )
 
@@ -608,7 +614,9 @@ class Handlers:
 
     @_answers(Contract.skip_node)
     async def _skip_node(self, request: requests.SkipNode) -> upgrade.Upgrade:
-        command = commands.SkipNode(request.name, request.by, request.reason, request.now)
+        command = commands.SkipNode(
+            request.name, request.by, request.reason, request.now, request.as_is
+        )
         return await self._run_command(only_for(request.rollout, command))
 
     @_answers(Contract.abort_upgrade)

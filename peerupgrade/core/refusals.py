@@ -28,6 +28,7 @@ from peerupgrade.core.model.ways import (
     fix,
     install,
     look,
+    run,
     start,
     wait,
 )
@@ -141,6 +142,12 @@ def replaced_message(name: str, address: str, other: Member | None) -> tuple[str
         " taken its place, probably with a copy of its state directory",
         "stop one of the two; to keep both, start one with its own name and state directory",
     )
+
+
+def removed_message(name: str, release: Version) -> tuple[str, Way]:
+    """Return the message for a node that has come with a removed release, and how to allow it."""
+    allow = run(advised.Release()).before(install(release, name))
+    return f"{name} has started with {release}, which was rolled back", allow
 
 
 def other_store_error(name: str, was: str, now: str) -> Refusal:

@@ -185,9 +185,9 @@ def test_nobody_is_advised_to_install_an_aborted_release():
 @pytest.mark.parametrize("how", OnUnhealthy)
 @pytest.mark.parametrize("state", [TurnState.FAILED, TurnState.UNKNOWN])
 @pytest.mark.parametrize("step", ["drain", "install", "restart", "verify", "undrain"])
-def test_only_a_step_in_which_the_release_fails_rolls_back(step, state, how):
+def test_only_a_step_that_installs_or_runs_the_release_rolls_back(step, state, how):
     stopped = member("a", turn_progress=at(TurnStep(step), state))
-    is_its_fault = step in ("restart", "verify") and state is TurnState.FAILED
+    is_its_fault = step in ("install", "restart", "verify") and state is TurnState.FAILED
     shown = view(stopped, rollout=rollout(turn(), on_unhealthy=how))
     assert decided(shown) == (how if is_its_fault else "pause")
 
@@ -335,7 +335,8 @@ def test_a_restored_node_that_has_recovered_since_its_failure_pauses_nothing(way
     assert after_failed_return(HEALTHY, **way)("a") == "pause"
     for in_doubt in (health(), UNKNOWN, FAILED_ONCE):
         assert after_failed_return(in_doubt, **way)() == "pause"
-    assert after_failed_return(HEALTHY, pause=Hold("a", "why", 1), **way)() == "nothing"
+    assert after_failed_return(HEALTHY, pause=Hold("a", "why", 1), **way)() == "goes on"
+    assert after_failed_return(HEALTHY, pause=Hold("ann", "why", 1), **way)() == "nothing"
 
 
 # --- waiting --------------------------------------------------------------------------------------

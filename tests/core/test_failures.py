@@ -9,6 +9,7 @@ from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.rollout.catching_up import catch_up_release
 from peerupgrade.core.rollout.failures import handle_failed_step, handle_unhealthy
+from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import V, are_down, member, record, snapshot, with_dead
 from tests.core.rollouts import HEALTHY, NOW_MS, UNKNOWN, at, health, rollout, turn, upgraded, view
 from tests.core.turns import back
@@ -45,7 +46,7 @@ def response(changed):
 
 
 def test_only_a_release_that_came_too_late_is_said_not_to_be_rolled_back():
-    failed = member("a", turn_progress=at(INSTALL, FAILED))
+    failed = member("a", turn_progress=at(DRAIN, FAILED))
     assert "cannot be" not in after_step(rollout(turn(), **AUTOMATIC), failed).pause.reason
     sick = upgraded("a", 0, health=BROKEN)
     assert "cannot be rolled back" in decide(rollout(**AUTOMATIC), sick, acting="2.0").pause.reason
@@ -155,11 +156,12 @@ def test_a_release_that_was_not_prepared_gets_its_time_to_start():
 
 # --- an outage after the way back (R82) -----------------------------------------------------------
 
-PAUSED = {**BACK, "pause": Hold("a", "a: return failed", 1)}
+UNATTENDED = {**BACK, "is_ordered": False}
+PAUSED = {**UNATTENDED, "pause": Hold("a", "a: return failed", 1)}
 STUCK = member("a", turn_progress=back(RETURN, FAILED, may_return=True), health=BROKEN)
 GIVEN_UP = replace(STUCK, turn_progress=back(RETURN, DRAINED, may_return=True))
 WAITING_IN_TURN = replace(STUCK, turn_progress=back(RETURN, may_return=True))
-BACK_TURN, WITNESS = rollout(GO_BACK, **BACK), member("b", health=BROKEN)
+BACK_TURN, WITNESS = rollout(GO_BACK, **UNATTENDED), member("b", health=BROKEN)
 DRAINED_B = member("b", turn_progress=at(RETURN, DRAINED, turn="3.5"))
 OUTAGES = {
     "the probes fail here and elsewhere": (BACK_TURN, [WAITING_IN_TURN, WITNESS], True),
@@ -175,8 +177,9 @@ OUTAGES = {
     "a neighbour only stands by": (
         rollout(GO_BACK, **PAUSED), [STUCK, member("b", membership=MembershipState.STANDBY)], True),
     "a neighbour serves": (rollout(GO_BACK, **PAUSED), [STUCK, member("b")], False),
-    "nothing has failed": (rollout(**BACK), [GIVEN_UP], False),
-    "an operator has paused": (rollout(**BACK, pause=Hold("ann", "", 1)), [GIVEN_UP], False),
+    "nothing has failed": (rollout(**UNATTENDED), [GIVEN_UP], False),
+    "an operator has paused": (
+        rollout(**UNATTENDED, pause=Hold("ann", "", 1)), [GIVEN_UP], False),
     "the rollback was aborted": (
         rollout(pause=PAUSED["pause"], aborted=True, last_good=OLD), [GIVEN_UP], False),
     "the others may still recover": (
@@ -198,22 +201,33 @@ def test_the_release_that_last_worked_is_restored_if(case):
 
 
 @pytest.mark.parametrize(
-    ("other", "has_failed"),
+    ("how", "returns"),
     [
-        (member("b", "2.0", health=BROKEN), True),
-        (member("b", turn_progress=back(RETURN, DRAINED, turn="3.15")), True),
-        (member("b", turn_progress=back(RETURN, DRAINED, turn="3.15", may_return=True)), False),
-        (member("b", turn_progress=back(RETURN, DRAINED, turn="3.15", before=OLD)), False),
-        (member("b", turn_progress=back(RETURN, DRAINED, turn="2.5")), False),
-        (member("b", "2.0", membership=MembershipState.STANDBY), False),
-        (member("b", turn_progress=at(RETURN, DRAINED, before=V("1.5")), health=BROKEN), False),
-        (WITNESS, False),
+        ({"is_ordered": True}, False),
+        ({"is_ordered": True, "cause": "b fails its probes"}, False),
+        ({"is_ordered": False}, True),
+        ({"is_ordered": None}, False),
+        ({"is_ordered": None, "cause": "b fails its probes"}, True),
+        ({"rollback": False, "downgrade": True, "version": OLD}, False),
     ],
 )
-@pytest.mark.parametrize("cause", ["", "b fails its probes"], ids=["by an operator", "automatic"])
-def test_an_operators_rollback_stands_if_the_newer_release_fails_too(cause, other, has_failed):
-    changed = decide(rollout(**PAUSED, cause=cause), GIVEN_UP, other)
-    assert (changed is None) == (has_failed and not cause)
+def test_the_newer_release_returns_only_if_no_person_has_ordered_the_rollback(how, returns):
+    assert (decide(rollout(**PAUSED | how), GIVEN_UP) is not None) == returns
+
+
+@pytest.mark.parametrize(("waited_ms", "attempts"), [(14_000, None), (15_000, [2])])
+@pytest.mark.parametrize("step", [RESTART, VERIFY])
+def test_a_host_keeps_trying_the_good_release_in_the_pause(step, waited_ms, attempts):
+    failed = member("a", turn_progress=back(step, FAILED), changed_at_ms=NOW_MS - waited_ms)
+    changed = decide(rollout(GO_BACK, **PAUSED | {"is_ordered": True}), failed)
+    assert (changed and changed.pause and [one.attempt for one in changed.turns]) == attempts
+
+
+@pytest.mark.parametrize(("state", "stays_paused"), [(ENDED, False), (DRAINED, True)])
+def test_the_rollback_goes_on_once_that_host_serves(state, stays_paused):
+    restored = member("a", turn_progress=back(UNDRAIN, state))
+    shown = view(restored, member("b", "2.0"), rollout=rollout(GO_BACK, **PAUSED))
+    assert bool(rollout_decision(shown, NOW_MS, ()).record.rollout.pause) == stays_paused
 
 
 @pytest.mark.parametrize(
@@ -247,12 +261,6 @@ def test_a_restoration_turns_the_rollback_into_an_upgrade_that_is_not_rolled_bac
     assert (changed.strategy.on_unhealthy, changed.excused) == (OnUnhealthy.PAUSE, ("a", "b"))
 
 
-def test_a_restoration_leaves_the_options_of_a_downgrade_alone():
-    running = rollout(GO_BACK, downgrade=True, version=OLD, pause=PAUSED["pause"], **AUTOMATIC)
-    changed = decide(running, STUCK)
-    assert (changed.turns[0].version, changed.strategy) == (NEW, running.strategy)
-
-
 def test_a_member_that_has_had_no_turn_has_no_release_to_restore():
     assert decide(rollout(**PAUSED), member("a", health=BROKEN)) is None
 
@@ -260,6 +268,29 @@ def test_a_member_that_has_had_no_turn_has_no_release_to_restore():
 # --- a member that fails after its turn -----------------------------------------------------------
 
 BUSY = member("b", turn_progress=at(INSTALL, turn="3.11"))
+
+
+@pytest.mark.parametrize(
+    ("step", "since_ms", "expected"),
+    [
+        (DRAIN, 0, "roll back"),
+        (INSTALL, 300_000, "wait"),
+        (RETURN, 9_000, "wait"),
+        (RETURN, 10_000, "roll back"),
+    ],
+)
+def test_an_install_step_may_stall_the_upgraded_nodes(step, since_ms, expected):
+    busy = member("b", turn_progress=at(step, turn="3.11"), changed_at_ms=NOW_MS - since_ms)
+    running = rollout(turn("b", id="3.11"), **AUTOMATIC)
+    assert response(decide(running, upgraded("a", 0, health=BROKEN), busy)) == expected
+
+
+@pytest.mark.parametrize(("since_ms", "expected"), [(9_000, "wait"), (10_000, "roll back")])
+def test_they_get_time_to_recover_after_a_quick_turn(since_ms, expected):
+    running = rollout(**AUTOMATIC, turn_ended_at_ms=NOW_MS - since_ms)
+    assert response(decide(running, upgraded("a", 0, health=BROKEN))) == expected
+
+
 BESIDE = rollout(turn("b", id="3.11"))
 
 
@@ -376,7 +407,7 @@ def test_a_program_that_needs_its_peers_gets_a_limited_time_after_their_turns(ag
     [
         (VERIFY, 20_000, "roll back", 1),
         (VERIFY, 19_000, "wait", None),
-        (INSTALL, 20_000, "roll back", 0),
+        (INSTALL, 20_000, "wait", None),
         (DRAIN, 20_000, "wait", None),
     ],
 )

@@ -225,7 +225,8 @@ def test_the_version_does_not_rise_to_an_aborted_release_when_the_last_old_node_
 @pytest.mark.parametrize(("joined_with", "waits"), [("2.0", True), ("2.1", False)])
 def test_a_new_host_with_a_release_that_was_given_up_replaces_nobody(last, joined_with, waits):
     upgrade, note = UpgradeInProgress("1.0", 1), StoppedNode("a", V("1.0"), NOW_MS)
-    alone = view(member("b", joined_with), rollout=None, rollout_end=last, upgrade=upgrade)
+    new = member("b", joined_with, installs_by_hand=True)
+    alone = view(new, rollout=None, rollout_end=last, upgrade=upgrade)
     step = next_decision(replace(alone, stopped=(note,)), NOW_MS, MasterKnowledge())
     assert step.kind is (DecisionKind.AWAITING if waits else DecisionKind.FLOOR)
 

@@ -560,13 +560,12 @@ def test_each_missing_safeguard_is_a_warning():
     assert [one.partition(":")[0] for one in warned(*members, soak_ms=0, bake_ms=0)] == [
         "no health checks on b2 and b10",
         "no soak time",
-        "no bake time",
     ]
 
 
 def test_a_task_has_no_warning_of_the_raise():
     members = [member("a"), member("b", health=HEALTHY)]
-    found = monitoring_warnings(snapshot(record(), *members), members, Strategy(soak_ms=1), None)
+    found = monitoring_warnings(members, Strategy(soak_ms=1), None)
     assert [one.partition(";")[0] for one in found] == [
         "no health checks on a: a program that crashes there goes unnoticed"
     ]

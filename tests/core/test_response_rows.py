@@ -25,8 +25,17 @@ CASES = {
         .given(goes_forward=True, wants_all=True, is_paused=True).then(failures._retry),
     "an outage after a rollback is ended, even in a pause":
         when({OUTAGE}).given(is_paused=True).then(failures._restore_working),
+    "a restored node that has recovered ends the turn that has paused the rollback":
+        when({RESTORED}, has_paused_rollout=True, has_recovered=True)
+        .given(is_paused=True, is_due_to_start_again=True).then(failures._accept),
+    "a restored node keeps trying the good release":
+        when({RESTORED}, has_paused_rollout=True, is_due_to_start_again=True).given(is_paused=True)
+        .then(failures._start_again),
 
     # --- rolling back ---
+    "probes that an install step may have stalled are not judged":
+        when({UPGRADED, BYSTANDER}, may_be_stalled=True, may_turn_help=True)
+        .given(wants_all=True).then(failures._wait),
     "a release that does not come up is rolled back everywhere, even if a failure is allowed":
         when({STEP}, goes_forward=True, release_fails=True, wants_all=True)
         .given(is_tolerated=True, is_paused=True).then(failures._roll_back_all),
@@ -47,8 +56,15 @@ CASES = {
 
     # --- going on ---
     "a failure that the options allow leaves its node out":
-        when({STEP}, goes_forward=True, is_tolerated=True).given(is_paused=True)
+        when({STEP}, goes_forward=True, is_tolerated=True)
+        .given(is_paused=True, install_fails=True, wants_all=True)
         .then(failures._leave_out),
+    "a failed installation is rolled back everywhere":
+        when({STEP}, goes_forward=True, install_fails=True, wants_all=True).given(is_paused=True)
+        .then(failures._roll_back_all),
+    "a failed installation is rolled back on its node":
+        when({STEP}, goes_forward=True, install_fails=True, wants_node=True).given(is_paused=True)
+        .then(failures._roll_back_node),
     "a pause keeps its first reason":
         when({STEP, UPGRADED, BYSTANDER, RESTORED}, is_paused=True).given(has_recovered=True)
         .then(failures._wait),

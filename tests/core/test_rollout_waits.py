@@ -94,10 +94,9 @@ def test_a_soak_time_follows_a_turn_if_it_was_asked_for_and_is_no_rollback(how, 
     assert timed_until_ms(shown) == until_ms
 
 
-@pytest.mark.parametrize(("downgrade", "at_ms"), [(False, 12_000), (True, 15_000)])
-def test_a_downgraded_member_gets_its_time_to_recover_after_the_last_turn(downgrade, at_ms):
+def test_a_member_gets_its_time_to_recover_after_the_last_turn():
     failed = member("a", health=health(), health_since_ms=2000)
-    assert judged_at_ms(rollout(downgrade=downgrade, turn_ended_at_ms=5000), failed) == at_ms
+    assert judged_at_ms(rollout(turn_ended_at_ms=5000), failed) == 15_000
 
 
 def test_programs_get_their_time_to_recover_after_a_pause_too():

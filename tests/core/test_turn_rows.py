@@ -16,7 +16,6 @@ from peerupgrade.core.rollout import turn_moves as moves
 from peerupgrade.core.rollout.turn_facts import Facts
 from peerupgrade.core.rollout.turn_states import Course, Phase, state_of
 from peerupgrade.core.rollout.turn_table import FACTS_CHANGED, TRANSITIONS, Action, transition
-from tests.core.builders import V
 from tests.core.cases import needless_facts, places_of, plain, row_of, when
 from tests.core.rollouts import at
 
@@ -113,6 +112,10 @@ AFTER_ANY_INPUT = {
         when(DRAINED, works=True).then(moves.undrain),
 
     # --- changing course ---
+    "a partial install that an operator accepts is started":
+        when(STOPPED, may_return_as_is=True)
+        .given(is_abandoned=True, has_untried_release=True, is_partly_installed=True)
+        .then(moves.return_as_is),
     "a rollback that is known only by gossip does not begin":
         when(IN_TURN, must_roll_back=True, is_from_gossip=True).given(prepares_first=True)
         .then(Action.WAIT),
@@ -165,7 +168,7 @@ AFTER_ANY_INPUT = {
     "a late host leaves the rest to an operator who has taken over":
         when(LATE_AND_STOPPED, may_go_on_catching_up=False).then(moves.abandon),
     "a late host pauses after a failure":
-        when(LATE_AND_STOPPED, is_wait_over=False, has_newer_release=False)
+        when(LATE_AND_STOPPED, is_wait_over=False, has_newer_release_by_hand=False)
         .given(may_go_on_catching_up=True, catch_up_release=True).then(Action.BACK_OFF),
     "a late host tries again after the pause":
         when(LATE_AND_STOPPED, is_wait_over=True, catch_up_release=True)
@@ -191,6 +194,10 @@ AFTER_ANY_INPUT = {
         when(STOPPED & courses(UPGRADE),
              is_cut_off=True, has_release_failed=True, would_be_rolled_back=True)
         .then(moves.roll_back),
+    "alone, a node also rolls back a failed installation":
+        when(STOPPED & courses(UPGRADE),
+             is_cut_off=True, has_install_failed=True, would_be_rolled_back=True)
+        .then(moves.roll_back),
     "a stranded node without a working release installs":
         when(LEAVING, is_stranded=True, has_no_working_release=True, is_abandoned=False)
         .then(moves.next_step),
@@ -212,11 +219,11 @@ AFTER_ANY_INPUT = {
     "a node that has left goes on":
         when(LEAVING, has_left=True, is_abandoned=False).then(moves.next_step),
     "a node asks for its admission before anything else":
-        when(RETURNING, is_away=True, is_cut_off=False).given(is_too_old=True, passes_probes=True)
+        when(RETURNING, is_away=True, is_cut_off=False).given(cannot_serve=True, passes_probes=True)
         .then(Action.ASK_TO_RETURN),
     "a release below the acting version fails, however healthy it is":
-        when(RETURNING, is_too_old=True).given(is_switching=True, passes_probes=True)
-        .then(moves.fail_too_old),
+        when(RETURNING, cannot_serve=True).given(is_switching=True, passes_probes=True)
+        .then(moves.fail_unfit),
     "a healthy program gets no work while it switches":
         when(RETURNING, is_switching=True).given(passes_probes=True).then(Action.WAIT),
     "a healthy program gets work, even late and after crashes":
@@ -281,7 +288,10 @@ AFTER_AN_INCOMPLETE_STEP = {
 
 AFTER_A_FAILURE = {
     "an unprepared installation starts over":
-        when(INSTALLING, may_miss_files=True).then(moves.start_over),
+        when(INSTALLING, may_miss_files=True).given(may_have_left_files=True)
+        .then(moves.install_again),
+    "a failed installation is partial":
+        when(INSTALLING, may_have_left_files=True).then(moves.fail_install),
     "any other failure is reported":
         when(IN_TURN).then(moves.fail),
 }
@@ -311,13 +321,12 @@ def _is_needless_as_a_fact(monkeypatch):
 
 
 def choose(event, place, facts):
-    """Return the row that fires. Three facts of the cases are no attributes of `Facts`."""
+    """Return the row that fires. Two facts of the cases are no attributes of `Facts`."""
     facts = dict(facts)
     work = at(**STORED[place], replaces_half=facts.pop("replaces_half", False))
     values = {
         "step": place.step,
         "is_returning": place.step is RETURN,
-        "installed": V("3.0") if facts.pop("has_newer_release", False) else work.version,
         "is_needless": facts.pop("is_needless", False),
     }
     return transition(event, plain(Facts, facts, last=work, progress=work, **values))

@@ -704,8 +704,9 @@ def test_a_rollback_that_has_to_prepare_after_all_stays_a_rollback():
 
 ALONE = {
     "a failed release goes back": (partial(VERIFY, FAILED), AUTOMATIC, {}, "leave running 1.0"),
-    "not after a failed install step": (partial(INSTALL, FAILED), AUTOMATIC, {}, "nothing"),
-    "nor after an unknown result": (partial(RESTART, IN_DOUBT), AUTOMATIC, {}, "nothing"),
+    "also after a failed install step": (
+        partial(INSTALL, FAILED), AUTOMATIC, {}, "leave running 1.0"),
+    "not after an unknown result": (partial(RESTART, IN_DOUBT), AUTOMATIC, {}, "nothing"),
     "nor once the version has risen": (
         partial(VERIFY, FAILED), AUTOMATIC, {"acting": "2.0"}, "nothing"),
     "nor in a task": (task(VERIFY, FAILED), {**AUTOMATIC, "task": "restart"}, {}, "nothing"),

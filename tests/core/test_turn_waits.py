@@ -122,13 +122,6 @@ def test_a_member_that_is_not_alive_is_passed_over():
     assert described(shown, liveness) == []  # until the store shows that it does not serve
 
 
-@pytest.mark.parametrize(("order", "first"), [("3.11", Act.ABORT), ("2.5", Act.RESUME)])
-def test_a_downgrade_that_has_restored_the_newer_release_is_to_be_aborted(order, first):
-    paused = rollout(version=V("1.0"), downgrade=True, pause=Hold("a", "1.0 fails", NOW_MS))
-    (blocker,) = described(view(brought("a", order), rollout=paused))
-    assert blocker.ways[0].act == first
-
-
 def test_a_broken_member_is_not_to_be_skipped_in_the_downgrade_that_repairs_it():
     back = rollout(version=V("1.0"), downgrade=True)
     (blocker,) = described(view(member("a", "2.0", health=health()), rollout=back))

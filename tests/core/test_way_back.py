@@ -193,8 +193,8 @@ def test_half_a_release_stays_out_of_service_if_it_cannot_be_undone(begin):
     made.step_ended(0.0, made.running, StepOutcome.FAILED, "no space left")
     given = made.membership.view.record
 
-    def skip_now(times):
-        skipped = replace(given.rollout.turns[0], restores=False, interrupts=times)
+    def skip_now(times, *, as_is=False):
+        skipped = replace(given.rollout.turns[0], restores=False, interrupts=times, as_is=as_is)
         now = replace(given, rollout=replace(given.rollout, turns=(skipped,)))
         made.membership.view = View(now, "server")
         return now.rollout, settle(made)
@@ -207,7 +207,8 @@ def test_half_a_release_stays_out_of_service_if_it_cannot_be_undone(begin):
     shown = view(member("a", installed="2.0", turn_progress=work), rollout=skipping)
     assert any("install 1.0 on a, then" in one.remedy for one in find_blockers(shown, NOW_MS))
     made.membership.config = replace(made.membership.config, installed=OLD)
-    assert [run.order.progress.step for run in skip_now(2)[1]] == [TurnStep.RESTART]
+    assert skip_now(2)[1] == []  # the version proves nothing
+    assert [run.order.progress.step for run in skip_now(3, as_is=True)[1]] == [TurnStep.RESTART]
 
 
 def test_half_a_release_is_undone_once_per_start_if_the_rollout_is_gone():

@@ -34,6 +34,7 @@ from tests.sim.outages import Outages
 from tests.sim.peers.story import PeerStory
 from tests.sim.previous_release_check import PreviousReleaseCheck
 from tests.sim.releases.by_hand import ByHand
+from tests.sim.releases.defaults import Defaults
 from tests.sim.releases.difficult_rollbacks import Awkward
 from tests.sim.releases.scenario import ScenarioRun, draw_scenario
 from tests.sim.releases.series import Series
@@ -129,6 +130,7 @@ _WITHOUT_REPLAY: dict[str, Callable[..., Story]] = {
     "hearsay": Hearsay,
     "team": Team,
     "cut off": CutOff,
+    "defaults": Defaults,
 }
 
 

@@ -448,12 +448,14 @@ class SkipNode(Request, frozen=True, kw_only=True):
 
     Attributes:
         now: Stop the node's running upgrade step instead of waiting for its end.
+        as_is: Let the node return with whatever its failed install step has left.
     """
 
     name: Line
     by: Line
     reason: Text = ""
     now: bool = False
+    as_is: bool = False
     rollout: NamedRollout | None = None
 
 
@@ -489,6 +491,7 @@ class Downgrade(Request, frozen=True, kw_only=True):
         strategy: The options for installing it, such as how many nodes may be down at a time.
         convert_back: Convert records in newer formats back. One that would lose a field is parked.
             The older release serves only afterwards.
+        allow_unknown: Install the release even if the cluster has no record of it.
     """
 
     version: VersionText
@@ -497,6 +500,7 @@ class Downgrade(Request, frozen=True, kw_only=True):
     strategy: StrategyChanges | None = None
     now: bool = False
     convert_back: bool = False
+    allow_unknown: bool = False
 
 
 class Rollback(Request, frozen=True, kw_only=True):
@@ -508,6 +512,7 @@ class Rollback(Request, frozen=True, kw_only=True):
         skip: The names of nodes on which nothing is installed.
         strategy: The options for installing it, such as how many nodes may be down at a time.
         convert_back: Convert records in newer formats back. One that would lose a field is parked.
+        allow_unknown: Install the release even if the cluster has no record of it.
     """
 
     version: VersionText | None = None
@@ -515,6 +520,7 @@ class Rollback(Request, frozen=True, kw_only=True):
     strategy: StrategyChanges | None = None
     now: bool = False
     convert_back: bool = False
+    allow_unknown: bool = False
 
 
 class PlanRollback(Rollback, frozen=True, kw_only=True):

@@ -35,7 +35,7 @@ const ACTIONS = {
     fields: [
       { name: "version", label: "Version to install", required: true }, BUDGET,
       { name: "strategy.soak_s", label: "Seconds that an upgraded node must run before the next one is taken down", value: STRATEGY.soak_s, type: "number", min: 0 },
-      { name: "strategy.bake_s", label: "Seconds that all nodes must run it before the acting version rises, unless their setting bake_s is longer", value: STRATEGY.bake_s, type: "number", min: 0 },
+      { name: "strategy.bake_s", label: "Seconds that all nodes must run it before the acting version rises, unless their setting bake_s is longer. If this is empty, a migration waits for one minute", type: "number", min: 0 },
     ],
     done: ({ accepted }, { version }) => `The ${accepted?.rollback ? "rollback" : "rollout"} to ${version} has started.`,
   },

@@ -40,6 +40,9 @@ class RollbackScope(NodeScope):
 
     yes: Annotated[bool, flag("Do not ask for a confirmation.", name=("--yes", "-y"))] = False
     now: Annotated[bool, flag("End the running steps of the rollout that is aborted.")] = False
+    allow_unknown: Annotated[
+        bool, flag("Install the version even if the cluster has no record of it.")
+    ] = False
     convert_back: downgrade.ConvertBack = False
     lossy: downgrade.Lossy = ()
 
@@ -49,10 +52,6 @@ _OLDER_NODE = "the node has peerupgrade 0.6.0, which cannot plan this rollback; 
 _WITHOUT_NEWER_NODE = (
     "add --store URL, or use the command line of 0.6.0. To take a rollout back before its raise:"
     " peerupgrade upgrade abort --rollback --wait"
-)
-_MAY_RETURN = (  # R82
-    "if {version} fails and no node serves, one node may get the newer release back; before you"
-    " restore a database, prevent that with peerupgrade upgrade pause --reason restore"
 )
 
 
@@ -120,6 +119,7 @@ async def rollback(
         "strategy": chosen.given() or None,
     }
     asked |= {"now": scope.now, "convert_back": scope.convert_back}
+    asked |= {"allow_unknown": scope.allow_unknown}
     plan = await client.plan_rollback(version=version or None, sample=0, **asked)
     if plan.is_lowered:
         return await rollback_containers.follow(node, control, plan.version)
@@ -227,8 +227,6 @@ def _print_preview(
     warnings += warning_lines(assessment.problems, told=" ".join(plan.warnings))
     is_said_at_end = control.waits and plan.ok and scope.yes
     remarks = [] if is_said_at_end else list(unchecked_lines(assessment))
-    if plan.ok and plan.order:
-        remarks.append(("outage", _MAY_RETURN.format(version=plain(plan.version))))
     if control.as_json:
         print_as_messages((*warnings, *remarks))
         return

@@ -269,7 +269,7 @@ async def start(
         peerupgrade upgrade plan 2.0
         peerupgrade upgrade start 2.0 --wait
         peerupgrade upgrade start 2.0 --budget 25% --window "mon-fri 22:00-05:00"
-        peerupgrade upgrade start 2.0 --canary 1 --bake 1h --on-unhealthy all
+        peerupgrade upgrade start 2.0 --canary 1 --bake 1h
     """
     client = connect(control)
     await client.upgrade()  # refuses a node whose rollout could not be followed
@@ -517,13 +517,22 @@ async def _failed_nodes(client: Client) -> tuple[str, ...]:
 
 @command("upgrade skip", responds="skip_node")
 async def skip_(
-    names: NodeNames, /, *, now: _Now = False, control: Control = DEFAULT_CONTROL
+    names: NodeNames,
+    /,
+    *,
+    now: _Now = False,
+    as_is: Annotated[
+        bool, flag("Let a node serve with what its failed install step has left.")
+    ] = False,
+    control: Control = DEFAULT_CONTROL,
 ) -> int:
     """Leave nodes out of the rollout; they keep their installed versions.
 
-    If a node is down, it comes back once its current step has ended. With --wait, the exit code
-    says only whether the rollout has succeeded on the other nodes. If a skipped node still fails,
-    the command warns, and `peerupgrade why` says what to do.
+    If a node is down, it comes back once its current step has ended. After a failed install step,
+    it first installs its previous release again, unless you add --as-is.
+
+    With --wait, the exit code says only whether the rollout has succeeded on the other nodes. If a
+    skipped node still fails, the command warns, and `peerupgrade why` says what to do.
 
     Examples:
         peerupgrade upgrade skip n2 --reason "its disk is full"
@@ -531,7 +540,7 @@ async def skip_(
     """
     client = connect(control)
     send = partial(client.skip_node, by=author(control.by), reason=control.reason, now=now)
-    return await control.finish_each(client, names, send, "is skipped")
+    return await control.finish_each(client, names, partial(send, as_is=as_is), "is skipped")
 
 
 @command("upgrade abort", responds="abort_upgrade")

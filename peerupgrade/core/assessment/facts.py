@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
@@ -11,6 +11,7 @@ from peerupgrade.core.assessment.member_states import state_of
 from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.explain.caution import failing_members
 from peerupgrade.core.explain.failed_starts import failed_starts
+from peerupgrade.core.explain.late_hosts import taken_back_by_hosts
 from peerupgrade.core.explain.missing_members import last_heard_ms
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
@@ -20,6 +21,7 @@ from peerupgrade.core.model.rollout import EndedRollout
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.service import failure_text
 from peerupgrade.core.model.snapshot import has_rollout
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.progress import rollout_states
 
 
@@ -53,6 +55,7 @@ class Facts(Struct, frozen=True, kw_only=True):
         failed_starts: A clause for each node that has failed to start.
         failed_jobs: A clause for each master job that needs an operator.
         failing: A clause for each member that is in service although its program fails, by name.
+        taken_back: The members that have taken each removed release off their own disks.
     """
 
     now_ms: int
@@ -64,6 +67,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     failed_starts: tuple[str, ...] = ()
     failed_jobs: tuple[str, ...] = ()
     failing: dict[str, str] = {}
+    taken_back: Mapping[Version, Sequence[str]] = {}
 
     @property
     def current_members(self) -> tuple[Standing, ...]:
@@ -91,6 +95,7 @@ def facts_of(report: ClusterReport, gossip: GossipView | None = None) -> Facts:
         failed_starts=tuple(failed_starts(snapshot, now_ms, report.liveness.is_alive)),
         failed_jobs=tuple(job.problem for job in report.jobs if job.needs_operator),
         failing={member.id: f"{member.id} {failure_text(member)}" for member in failing},
+        taken_back=taken_back_by_hosts(snapshot),
     )
 
 

@@ -8,7 +8,10 @@ from peerupgrade.core.assessment.concerns import Concern
 from peerupgrade.core.assessment.facts import Facts, Standing
 from peerupgrade.core.assessment.member_states import MemberState, shown_state
 from peerupgrade.core.assessment.values import MEMBERS, Note
+from peerupgrade.core.model import advised
 from peerupgrade.core.model.names import names_in_prose
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import run
 
 
 def troubles_of(
@@ -37,7 +40,17 @@ def troubles_of(
     failing = (text for name, text in facts.failing.items() if name in serving)
     hint = "see peerupgrade members"
     own = (Note(MEMBERS, text, hint) for text in (*state_texts(unwell), *failing))
-    return (*own, *findings)
+    taken_back = (_taken_back(*one) for one in facts.taken_back.items())
+    return (*own, *taken_back, *findings)
+
+
+def _taken_back(release: Version, names: Sequence[str]) -> Note:
+    """Tell of hosts that have undone a deploy by another tool, or have booted from an old image."""
+    text = (
+        f"{names_in_prose(names)} started with {release}, which was rolled back, and reinstalled"
+        f" the last good release; `{run(advised.Release())}` would allow {release} again"
+    )
+    return Note(MEMBERS, text, f"remove {release} from your images and deploy scripts")
 
 
 def state_texts(members: Iterable[Standing]) -> Iterator[str]:

@@ -23,6 +23,7 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.member_reasons import callback_failed, suspended
 from peerupgrade.core.refusals import (
     VERSION_RULES,
+    removed_message,
     replaced_message,
     scheme_message,
     version_message,
@@ -251,6 +252,9 @@ def _suspended_text(status: NodeStatus, store_answers: bool) -> tuple[str, Way]:
     elif rule == Rule.OTHER_SCHEME:
         evidence, words = scheme_message(f"{name} does not operate", *status.schemes)
         way = fix(words)
+    elif rule == Rule.RELEASE_REMOVED:
+        evidence, _ = removed_message(name, status.installed)
+        way = wait("wait: it installs the last good release by itself")
     elif rule == Rule.FORMAT_MISSING:
         way = install(
             advised.A_WORKING_RELEASE, name, words="install a release with that format on {nodes}"

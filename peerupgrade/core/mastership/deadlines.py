@@ -22,7 +22,9 @@ from peerupgrade.core.rollout.timing import (
     recovers_until_ms,
     returns_until_ms,
     settles_at_ms,
+    stall_ends_at_ms,
     start_fails_at_ms,
+    starts_again_at_ms,
 )
 
 
@@ -56,11 +58,14 @@ def next_deadline_ms(
             moments.append(settles_at_ms(record.rollout))
         for member, _ in failed_after_upgrade(snapshot):
             moments.append(judged_at_ms(record.rollout, member))
-            moments.append(recovers_until_ms(member, record.rollout.turn_ended_at_ms))
-        restored = (
-            snapshot.members.get(turn.node) for turn in record.rollout.turns if turn.restores
-        )
-        moments += [returns_until_ms(record, member) for member in restored if member]
+        has_failures = failed_after_upgrade(snapshot) or failed_bystanders(snapshot)
+        for turn in record.rollout.turns:
+            if (in_turn := snapshot.members.get(turn.node)) is None:
+                continue
+            if turn.restores:
+                moments += [returns_until_ms(record, in_turn), starts_again_at_ms(in_turn, turn)]
+            if has_failures:
+                moments.append(stall_ends_at_ms(in_turn))
         moments += [start_fails_at_ms(record, member) for member in failing_starts(snapshot)]
         for member in map(snapshot.members.__getitem__, failed_bystanders(snapshot)):
             moments.append(recovers_until_ms(member, record.rollout.turn_ended_at_ms))

@@ -48,6 +48,7 @@ from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.member import NOTHING_SEEN, Health, MembershipState, ProcessReport
 from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
 from peerupgrade.core.model.rollout import TurnProgress
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 
@@ -140,6 +141,11 @@ class Membership:
     def saving(self) -> bool:
         """True while the node's state is being written to disk."""
         return self.disk.wanted is not None
+
+    @property
+    def needs_other_release(self) -> bool:
+        """True while the node may not serve, because it has missed a rollout or a rollback."""
+        return self.rule in (Rule.INSTALLED_BELOW_ACTING, Rule.RELEASE_REMOVED)
 
     @property
     def is_in_upgrade(self) -> bool:

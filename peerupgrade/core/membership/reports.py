@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.requests import Admit, Report
+from peerupgrade.core.model.good_release import is_removed_release
 from peerupgrade.core.model.member import (
     NOTHING_SEEN,
     Health,
@@ -143,6 +144,18 @@ def may_catch_up(config: NodeConfig, saved: PersistedState) -> bool:
     # Catching up would undo an installation that an operator has made on purpose.
     was_put_back = any(release > config.installed for release in had)  # mutant: R84 hand
     return config.catches_up and config.installs and not was_put_back
+
+
+def must_go_back(config: NodeConfig, saved: PersistedState, record: ClusterRecord) -> bool:
+    """True if the node has a removed release, and installs the last good one first (R100)."""
+    if not (config.installs and config.goes_back and is_removed_release(record, config.installed)):
+        return False
+    # A node that has served on after the rollback was skipped on purpose, perhaps because the older
+    # release no longer works. A reboot must not overrule that.
+    was_kept = saved.confirmed == config.installed and is_removed_release(
+        saved.record, config.installed
+    )
+    return not was_kept  # mutant: R100 kept
 
 
 def _announced(config: NodeConfig, saved: PersistedState) -> dict[str, Any]:

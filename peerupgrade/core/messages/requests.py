@@ -34,7 +34,7 @@ from peerupgrade.core.model.record import (
     Repartition,
     SchemaBake,
 )
-from peerupgrade.core.model.rollout import Rollout, TurnProgress
+from peerupgrade.core.model.rollout import EndedRollout, Rollout, TurnProgress
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
 
@@ -223,11 +223,14 @@ class SetHolds(Struct, frozen=True):
     kind: str
     by: str
     reason: str
+    rollout_end: EndedRollout | None = None  # it lists the removed releases
 
     @classmethod
     def of(cls, changed: ClusterRecord, kind: str, by: str, reason: str) -> SetHolds:
         """Return the request that stores the holds of a changed record."""
-        return cls(changed.revision, changed.hold, changed.hold_list, kind, by, reason)
+        return cls(
+            changed.revision, changed.hold, changed.hold_list, kind, by, reason, changed.rollout_end
+        )
 
 
 class SetRollout(Struct, frozen=True):

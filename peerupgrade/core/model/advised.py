@@ -49,6 +49,7 @@ class Skip(Command, frozen=True, tag="upgrade skip"):
     """Leaves a node out of the rollout."""
 
     now: bool = False
+    as_is: bool = False
 
 
 class Resume(Command, frozen=True, tag="upgrade resume"):
@@ -92,6 +93,7 @@ class RollBack(Command, frozen=True, tag="rollback"):
 
     version: Version | None = None
     now: bool = False
+    allow_unknown: bool = False
 
 
 class Downgrade(Command, frozen=True, tag="downgrade start"):

@@ -7,12 +7,16 @@ needed, no member may have it any longer. `core/rollout/rollback.py` chooses it.
 A release is rejected when its rollout is aborted or rolled back, or a downgrade has removed it. The
 cluster never installs or recommends such a release, and does not rise to it by itself. That ends
 when an operator starts a rollout of it again, or lets the acting version reach it.
+
+A rejected release is also removed, once a rollback has taken it off the hosts. A host that turns up
+with it later installs the last good release before it serves (R100).
 """
 
 from __future__ import annotations
 
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.versions import Version
 
 
@@ -57,6 +61,36 @@ def rejected_releases(record: ClusterRecord) -> tuple[Version, ...]:
 def is_rejected_release(record: ClusterRecord, version: Version) -> bool:
     """True if an earlier rollout has rejected this release."""
     return any(is_build_of(version, release) for release in rejected_releases(record))
+
+
+def removed_releases(record: ClusterRecord) -> tuple[Version, ...]:
+    """Return the rejected releases that no host may come back with (R100)."""
+    last, rollout = record.rollout_end, record.rollout
+    if last is None:
+        return ()
+    removed = removed_by(last) if last.removed is None else last.removed
+    # A new rollout of the release ends its removal, even if that rollout is aborted.
+    tried = rollout.version if rollout and rollout.kind is RolloutKind.UPGRADE else None
+    return tuple(
+        release
+        for release in rejected_releases(record)
+        if release in removed and not (tried and is_build_of(tried, release))
+    )
+
+
+def removed_by(end: EndedRollout) -> tuple[Version, ...]:
+    """Return the rejected releases that a rollout has taken off the hosts, by going back."""
+    is_downgrade = end.kind is RolloutKind.DOWNGRADE and end.has_succeeded
+    # A plain abort leaves the release where it is, so hosts may start with it.
+    if not (is_downgrade or end.phase is RolloutPhase.ROLLING_BACK):  # mutant: R100 abort
+        return ()
+    return tuple(one for one in end.given_up if not is_downgrade or one > end.version)
+
+
+def is_removed_release(record: ClusterRecord | None, version: Version) -> bool:
+    """True if a rollback has removed this release, and no operator has asked for it since."""
+    removed = () if record is None else removed_releases(record)
+    return any(is_build_of(version, release) for release in removed)
 
 
 def is_build_of(version: Version, release: Version) -> bool:

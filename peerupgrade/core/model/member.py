@@ -266,6 +266,14 @@ class Profile(Struct, frozen=True, kw_only=True):
     prepare_only_checks: bool = False
     # How long its settings make each turn wait for a program that works; only for plans.
     turn_wait_ms: int = 0
+    # Whether its install step replaces the pod that it runs in, as the Kubernetes step does.
+    replaces_pod: Annotated[bool, ANY] = False
+    has_bake_setting: Annotated[bool, ANY] = False  # whether it was given `bake_s`, even as 0
+
+    @property
+    def goes_back(self) -> bool:
+        """True if the node can install an earlier release without an operator or a platform."""
+        return not (self.installs_by_hand or self.ephemeral or self.replaces_pod)
 
     def profile_fields(self) -> dict[str, Any]:
         """Return the fields of `Profile` alone, as keyword arguments for another subclass."""

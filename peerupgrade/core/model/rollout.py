@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import StrEnum
 from functools import cached_property
+from typing import Annotated
 
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.levels import ANY
 from peerupgrade.core.model.notes import is_prepare_note
 from peerupgrade.core.model.rollout_kinds import (
     RolloutKind,
@@ -83,6 +85,7 @@ class TurnProgress(Struct, frozen=True):
         gave_up: Whether the node has abandoned the turn by itself, for lack of a store (R83).
         is_unprepared: Whether the node goes back without a successful prepare step, so that it
             installs whatever is on its disk (R76). Unlike `skipped_prepare`, it outlasts the turn.
+        install_failed: Whether an install step has failed, and none has succeeded since (R66).
     """
 
     turn: str
@@ -105,6 +108,7 @@ class TurnProgress(Struct, frozen=True):
     may_return: bool = False
     gave_up: bool = False
     is_unprepared: bool = False
+    install_failed: Annotated[bool, ANY] = False
 
     @property
     def kind(self) -> TurnKind:
@@ -160,7 +164,7 @@ class TurnProgress(Struct, frozen=True):
 
     @property
     def catches_up(self) -> bool:
-        """True until a late host has ended the turn that it has given itself (R84)."""
+        """True until a host has ended the turn that it has given itself (R84, R100)."""
         return self.turn.startswith(CATCH_UP_TURN) and self.undo_began is None and not self.is_over
 
     @property
@@ -175,6 +179,9 @@ class TurnProgress(Struct, frozen=True):
 
     def is_partly_installed(self, installed: Version) -> bool:
         """True if the install step has not succeeded, and no complete release is installed."""
+        # The step may have copied half of the files before it would have changed the version.
+        if self.install_failed:  # mutant: R66 failed
+            return True
         is_back = installed.is_same_build(self.version)
         if self.replaces_half and self.step in (TurnStep.LEAVE, TurnStep.INSTALL):
             return not is_back
@@ -221,6 +228,7 @@ class Turn(Struct, frozen=True, omit_defaults=True, gc=False):
             `version` is the rejected release, and the member installs the last good one.
         interrupts: How often an operator has asked to end the running step.
         task: The task, such as `restart`, that runs instead of an installation; otherwise "".
+        as_is: Whether an operator lets the member return with its partial install (R66).
     """
 
     id: str
@@ -232,6 +240,7 @@ class Turn(Struct, frozen=True, omit_defaults=True, gc=False):
     interrupts: int = 0
     restores: bool = False
     task: str = ""
+    as_is: Annotated[bool, ANY] = False
 
     @property
     def kind(self) -> TurnKind:
@@ -285,6 +294,9 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
             to be down (R77). It is None until such a turn has been completed.
         prepare_waived: The members that an operator has told to go back without their prepare step,
             which has failed (R76).
+        is_ordered: Whether a person has ordered the rollback, and not a pipeline or the master.
+            It is None if only `cause` can tell.
+        may_get_bake: Whether nobody has chosen a bake time, so that a migration brings one.
     """
 
     id: str
@@ -320,6 +332,8 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     converts_back: bool = False
     prepare_waived: tuple[str, ...] = ()
     aborted_by: str = ""  # who owns the hold that the abort may cause
+    is_ordered: Annotated[bool | None, ANY] = None
+    may_get_bake: Annotated[bool, ANY] = False
 
     @cached_property
     def kind(self) -> RolloutKind:
@@ -341,6 +355,12 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         """True during a rollback of all members, and during a downgrade that was not aborted."""
         is_downgrade = self.kind is RolloutKind.DOWNGRADE and self.phase.goes_forward
         return is_downgrade or self.phase is RolloutPhase.ROLLING_BACK
+
+    @property
+    def rolls_back_unattended(self) -> bool:
+        """True during a rollback that no person has ordered, so that nobody may be watching."""
+        is_ordered = not self.cause if self.is_ordered is None else self.is_ordered
+        return self.phase is RolloutPhase.ROLLING_BACK and not is_ordered
 
     @property
     def holds_raise(self) -> bool:
@@ -446,6 +466,8 @@ class EndedRollout(Struct, frozen=True):
         all_left_out: Whether every member that it was to change was skipped, or has failed.
         last_good: The last good release before this rollout.
         given_up: The releases that this rollout or earlier ones have rejected; see `good_release`.
+        removed: Those of them that a rollback has removed. It is None if only the fields of this
+            rollout can tell.
         was_held: Whether a hold has kept the cluster from rising to such a release. If that hold is
             gone, an operator has ended it, and the master sets no other.
         others_coped: As in `Rollout`. If this rollout has shown nothing, it is that of the last.
@@ -475,6 +497,7 @@ class EndedRollout(Struct, frozen=True):
     unprepared: tuple[str, ...] = ()
     by: str = ""
     aborted_by: str = ""
+    removed: Annotated[tuple[Version, ...] | None, ANY] = None
 
     @property
     def kind(self) -> RolloutKind:

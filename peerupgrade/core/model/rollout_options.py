@@ -86,7 +86,7 @@ class Strategy:
             _GROUP,
             "Bake time: how long all nodes must operate with the version before the acting version"
             " rises. If a node's setting bake_s is longer, that applies.",
-            default="0s",
+            default="1m before a migration, unless a node has bake_s; otherwise 0s",
         ),
     ] = 0
     probation_ms: Annotated[
@@ -102,8 +102,9 @@ class Strategy:
         OnUnhealthy,
         about(
             _GROUP,
-            "Reaction to a release that does not start, fails its verify step or becomes unhealthy:"
+            "Reaction to a release that cannot be installed, does not start or becomes unhealthy:"
             " pause the rollout, or roll back that node or all nodes.",
+            default="all; pause with the Kubernetes step, or if a node has no install step",
         ),
     ] = OnUnhealthy.PAUSE
     stages: Annotated[
@@ -157,6 +158,7 @@ class Strategy:
 
 ONE_BY_ONE = Strategy()  # pauses at the first failure
 # For rollouts of operators. The soak time stops a release that crashes soon after its start.
+# `rollout/defaults.py` chooses the defaults that depend on the cluster.
 DEFAULT_STRATEGY = Strategy(soak_ms=10_000)
 Changes: TypeAlias = Mapping[str, Any]  # new values by the name of their field in `Strategy`
 

@@ -26,6 +26,7 @@ class Rule(Described):
         "The release does not support the acting version any longer.",
     )
     LOWEST_ABOVE_DATA = "lowest_above_data", "The release cannot read the oldest shared data."
+    RELEASE_REMOVED = "release_removed", "The release was rolled back."
     FORMAT_MISSING = "format_missing", "The release lacks a format in which records are stored."
     DOWNGRADE_UNCONFIRMED = (
         "downgrade_unconfirmed",
@@ -126,6 +127,7 @@ class Rule(Described):
     )
     OTHER_ROLLOUT = "other_rollout", "The named rollout has ended, or is being rolled back."
     NOTHING_TO_RETRY = "nothing_to_retry", "No step of the node has failed."
+    UNKNOWN_RELEASE = "unknown_release", "The cluster has no record of the older release."
     NOTHING_TO_ROLL_BACK = "nothing_to_roll_back", "No node has the version of the last rollout."
     ABORTED = "aborted", "The rollout was aborted already."
     ROLLING_BACK = "rolling_back", "The rollout is being rolled back."

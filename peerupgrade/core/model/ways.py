@@ -80,6 +80,7 @@ class If(StrEnum):
     MIGRATED = "if the data already has its changes"
     NOT_MIGRATED = "if the data lacks its changes"
     ON_DISK = "if {their} install step would still find the older release"
+    INTACT = "if you trust {their} files"
     DEPLOYED = "once no member has the newer release"
     FINISHED = "once the owner of the slot has finished"
 

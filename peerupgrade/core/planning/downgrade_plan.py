@@ -108,7 +108,7 @@ def plan_downgrade(
     strategy = rollout.strategy
     warnings = platform_warnings(left_alone if order else (), command.version)
     if rollback is None:
-        warnings = (*monitoring_warnings(snapshot, members, strategy, None), *warnings)
+        warnings = (*monitoring_warnings(members, strategy, None), *warnings)
     else:
         strategy = Strategy(**{name: getattr(strategy, name) for name in IN_ROLLBACK})
     if failing := failing_with_older(snapshot, command.version):

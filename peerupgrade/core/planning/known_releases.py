@@ -1,6 +1,7 @@
-"""Warns before a cluster goes back to a release that it has never run, such as a mistyped one.
+"""Notices that a cluster is to go back to a release that it has never run, such as a mistyped one.
 
-That is no obstacle: the history is limited, and a release may be older than the cluster.
+The history is limited, and a release may be older than the cluster. So this is only a warning,
+unless hosts would be taken down for the release; see `rollout/rollback_command.py` (R45).
 """
 
 from __future__ import annotations

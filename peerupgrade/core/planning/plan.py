@@ -13,6 +13,7 @@ from __future__ import annotations
 from statistics import fmean
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from peerupgrade.core.data.readers import unreadable_by_release
 from peerupgrade.core.model.groups import names_where
@@ -113,7 +114,9 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     rollout = refusal = None
     if is_formed(snapshot):
         start = StartRollout(version, "", strategy=strategy, skip=request.skip, lowest=lowest)
+        start = replace(start, unchosen=request.unchosen)
         rollout = new_rollout(snapshot, snapshot.record, start)
+        strategy = rollout.strategy
         try:
             apply_command(snapshot, start)
         except RefusedError as error:
@@ -183,7 +186,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
             *condition_warnings(nodes),
             *install_warnings([node.member for node in order], version),
             *capacity.capacity_warnings(nodes, groups, budget),
-            *monitoring_warnings(snapshot, upgraded, strategy, version),
+            *monitoring_warnings(upgraded, strategy, version),
             *platform_warnings(left_alone if order else (), version),
             *rejected,
         ),

@@ -23,6 +23,7 @@ class PlanRequest(Struct, frozen=True):
         rehearsals: The results of trial conversions of shared data.
         failing: The blockers for upgrade commands, such as install, that the planning node cannot
             run.
+        unchosen: As in `StartRollout`.
     """
 
     version: Version
@@ -33,3 +34,4 @@ class PlanRequest(Struct, frozen=True):
     liveness: Liveness = ALL_ALIVE
     rehearsals: Sequence[Rehearsal] = ()
     failing: Sequence[Blocker] = ()
+    unchosen: tuple[str, ...] = ()

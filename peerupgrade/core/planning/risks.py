@@ -9,17 +9,15 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import join_names, names_in_prose
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.capacity import PlannedNode
-from peerupgrade.core.raising.undisturbed import bake_ms
 from peerupgrade.core.refusals import ephemeral_text
 
 
 def monitoring_warnings(
-    snapshot: Snapshot, members: Iterable[Member], strategy: Strategy, version: Version | None
+    members: Iterable[Member], strategy: Strategy, version: Version | None
 ) -> tuple[str, ...]:
-    """Warn if a planned rollout of `members` lacks health checks, a soak time or a bake time.
+    """Warn if a planned rollout of `members` lacks health checks or a soak time.
 
     `version` is None if the acting version will not rise afterwards, as after mere restarts.
     """
@@ -33,11 +31,6 @@ def monitoring_warnings(
         warnings.append(
             "no soak time: the next node is drained as soon as the last one is back; --soak 10s"
             " leaves time to notice a crash"
-        )
-    if upgraded and version is not None and not (strategy.delays_raise or bake_ms(snapshot)):
-        warnings.append(
-            f"no bake time: the acting version rises as soon as the last node has {version}, and"
-            " what is written after that can make a rollback impossible; --bake 10m delays it"
         )
     return tuple(warnings)
 

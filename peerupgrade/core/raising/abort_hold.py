@@ -12,7 +12,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import is_rejected_release
+from peerupgrade.core.model.good_release import is_rejected_release, is_removed_release
 from peerupgrade.core.model.holders import (
     held_release,
     holds_of,
@@ -79,7 +79,11 @@ def _expected_release(member: Member) -> Version:
 
 def _was_installed_by_hand(snapshot: FormedSnapshot, release: Version) -> bool:
     """True if an operator has asked for the release by installing it without a rollout."""
-    return release in groups.grouped(snapshot, _installed_by_hand)
+    # A stale image is no such request. Its host is about to install the last good release (R100).
+    is_stale = is_removed_release(snapshot.record, release) and any(  # mutant: R100 hold
+        member.goes_back and member.installed == release for member in snapshot.members.values()
+    )
+    return not is_stale and release in groups.grouped(snapshot, _installed_by_hand)
 
 
 def _installed_by_hand(member: Member) -> Version | None:

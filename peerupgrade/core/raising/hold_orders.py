@@ -3,16 +3,24 @@
 Theory of operation: nobody's order may undo another's by accident. Several people can work as
 `root@web1`, so a hold replaces only one with the same owner and the same reason. `release` ends
 only the holds of one owner, who is the caller unless the order names another.
+
+`release` also lets hosts start again with a release that a rollback has removed (R100). It does so
+only if no hold remains, and none had been ordered, because a pipeline that ends its own hold after
+a rollback does not mean that.
 """
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold, SetHolds
+from peerupgrade.core.model.good_release import removed_releases
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holders import holds_of, with_holds
 from peerupgrade.core.model.holds import Hold, HoldCause, ordered_hold
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.refusals import unverified_error
 
 
@@ -31,7 +39,9 @@ def change_holds(snapshot: Snapshot, order: SetHold | ReleaseHold) -> SetHolds |
         kept, kind = [*(one for one in holds if not _is_replaced(one, new)), new], HistoryKind.HELD
     else:
         ended = released_by(order, record)
-        if not ended:
+        if record.rollout_end is not None and allowed_by(order, record):
+            record = replace(record, rollout_end=replace(record.rollout_end, removed=()))
+        elif not ended:
             return None
         kept, kind = [one for one in holds if one not in ended], HistoryKind.RELEASED
     # Expired holds end with this order, so that the store no longer enforces them.
@@ -44,6 +54,13 @@ def released_by(order: ReleaseHold, record: ClusterRecord) -> tuple[Hold, ...]:
     owner = order.owner or order.by
     # The holds of others stay, because their owners rely on the version not rising (R97).
     return tuple(one for one in holds_of(record) if one.by == owner)  # mutant: R97 own
+
+
+def allowed_by(order: ReleaseHold, record: ClusterRecord) -> tuple[Version, ...]:
+    """Return the removed releases with which an order lets hosts start again."""
+    ended = released_by(order, record)
+    is_meant = all(one in ended and one.cause is not HoldCause.ORDER for one in holds_of(record))
+    return removed_releases(record) if is_meant else ()  # mutant: R100 release
 
 
 def _is_replaced(earlier: Hold, new: Hold) -> bool:

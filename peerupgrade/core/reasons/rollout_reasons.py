@@ -45,6 +45,7 @@ from peerupgrade.core.model.ways import (
     wait,
 )
 from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
+from peerupgrade.core.refusals import removed_message
 
 _RESUME, _ABORT = run(advised.Resume()), run(advised.Abort())
 
@@ -211,12 +212,6 @@ def paused_by_takeover(pause: Hold, member: Member, rollout: Rollout) -> Blocker
     return replace(blocker, ways=ways)
 
 
-def paused_by_outage(pause: Hold, member: Member) -> Blocker:
-    """Return the blocker for a downgrade whose node has got its newer release again (R82)."""
-    ways = (_ABORT.to(f"stay on {member.installed}"), _RESUME.only(If.OLDER_WORKS))
-    return replace(paused(pause), ways=ways)
-
-
 def paused_by_failures(pause: Hold, rollout: Rollout) -> Blocker:
     """Return the blocker for a rollout that has left out more nodes than it may."""
     see, go_on = look("see the cause with peerupgrade history"), "go on without the failed nodes"
@@ -344,8 +339,11 @@ def _note(progress: TurnProgress) -> str:
 def _decide(name: str, progress: TurnProgress, first: Way) -> Ways:
     """Return the choices after a step has stopped. `first` must precede a retry."""
     retry = first.before(run(advised.Retry(), name))
-    if progress.replaces_half and progress.step is TurnStep.INSTALL:
-        return retry, install(progress.version, name).before(_skip(name, now=True))
+    is_repair = progress.replaces_half or (progress.install_failed and progress.is_restoring)
+    if is_repair and progress.step is TurnStep.INSTALL:
+        as_is = run(advised.Skip(as_is=True), name)
+        by_hand = install(progress.version, name).before(as_is)
+        return retry, by_hand, as_is.only(If.INTACT).to("serve with them")
     if progress.is_undoing and progress.has_installed:
         return retry, _skip(name, now=True).to(f"let it return with {progress.version}")
     if progress.is_undoing:
@@ -496,7 +494,7 @@ def verify_failed(member: Member, *, in_rollout: bool) -> Blocker:
 
 @reason("Wait. If a step fails, fix its cause.", Trait.MEMBER | Trait.IN_PROGRESS)
 def catching_up(member: Member, acting: Version, freeze: Freeze | None) -> Blocker:
-    """A host that has missed a rollout installs the last good release by itself."""
+    """A host that has missed a rollout or a rollback installs the last good release by itself."""
     name, progress = member.id, member.turn_progress
     progress = progress if progress is not None and progress.catches_up else None
     prepared = member.preparation
@@ -511,18 +509,24 @@ def catching_up(member: Member, acting: Version, freeze: Freeze | None) -> Block
     has_stopped = progress is not None and progress.state is not TurnState.RUNNING
     evidence = f"{name} has {member.installed}, and will catch up with the cluster, at {acting}"
     ways: Ways = (NO_ACTION,)
+    goes_back = progress is not None and progress.restores
     if progress is not None:
         step = "prepare" if progress.awaits_preparation else shown_step(progress.step)
         evidence = f"{name} catches up {progress.change_text}"
+        if goes_back:
+            evidence = (
+                f"{removed_message(name, progress.before)[0]}, and installs {progress.version}"
+            )
         evidence += f"; attempt {progress.attempt}" if progress.attempt > 1 else ""
         evidence += f": {step} {progress.state}" + (_note(progress) if has_stopped else "")
-    is_frozen = freeze is not None and (progress is None or has_stopped)
+    is_frozen = freeze is not None and (progress is None or has_stopped) and not goes_back
     if freeze is not None and is_frozen:
         evidence += f"; it waits for the end of the freeze {freeze.period}"
         ways = (wait("wait until the freeze is over"), install(acting, name))
     elif has_stopped:
         words = "fix what `peerupgrade upgrade logs {node}` reports; the node tries again by itself"
-        ways = (fix(words, name), install(acting, name))
+        allow = run(advised.Release()).only(If.OLDER_BROKEN)
+        ways = (fix(words, name), allow if goes_back else install(acting, name))
     needs_operator = has_stopped and not is_frozen
     return Blocker(
         catching_up.code, name, member.changed_at_ms, evidence, ways, is_overdue=needs_operator

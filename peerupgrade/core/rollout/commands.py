@@ -87,6 +87,7 @@ from peerupgrade.core.rollout.changes import (
     skip_member,
     with_rollout,
 )
+from peerupgrade.core.rollout.defaults import with_defaults
 from peerupgrade.core.rollout.members import (
     are_all_ephemeral,
     changed_members,
@@ -134,6 +135,7 @@ class StartRollout(Struct, frozen=True):
         lowest: The lowest version that the new release supports. With None, it is taken from the
             members that have the release.
         prepare_only: Whether the members only get the release ready, so that none is taken down.
+        unchosen: The fields of `strategy` that the operator leaves to the cluster; see `defaults`.
     """
 
     version: Version
@@ -143,6 +145,7 @@ class StartRollout(Struct, frozen=True):
     skip: tuple[str, ...] = ()
     lowest: Version | None = None
     prepare_only: bool = False
+    unchosen: tuple[str, ...] = ()
 
 
 class StartTask(Struct, frozen=True):
@@ -197,13 +200,14 @@ class SkipNode(Struct, frozen=True):
     """The command to leave a node out of the rollout, so that it keeps its version.
 
     A node in its turn returns to service with the version that it has. With `now`, its running step
-    is interrupted.
+    is interrupted. With `as_is`, it does not repair a partial install first.
     """
 
     node: str
     by: str
     reason: str = ""
     now: bool = False
+    as_is: bool = False
 
 
 class AbortRollout(Struct, frozen=True):
@@ -342,7 +346,7 @@ def _roll_back_ended(
         raise Refusal(
             message, Rule.NOTHING_TO_ROLL_BACK, *_rollback_remedies(snapshot), SEE_VERSIONS
         )
-    return rollback
+    return replace(rollback, is_ordered=not command.owner)
 
 
 def _rollback_remedies(snapshot: FormedSnapshot) -> Ways:
@@ -465,7 +469,7 @@ def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRo
         ):
             rollout = replace(rollout, continues=last.continues or last.id)
     rollout = with_last_good(snapshot, leave_out(snapshot, rollout, command.skip))
-    return replace(rollout, strategy=command.strategy)
+    return with_defaults(snapshot, replace(rollout, strategy=command.strategy), command.unchosen)
 
 
 def _rollback_to(
@@ -517,7 +521,9 @@ def _change(
             _check_affects_rollback(rollout, command.changes)
             check_has_effect(rollout, command.changes)
             strategy = dataclasses.replace(rollout.strategy, **command.changes)
-            return replace(rollout, strategy=strategy), HistoryKind.ROLLOUT_CHANGED
+            may_get_bake = rollout.may_get_bake and "bake_ms" not in command.changes
+            changed = replace(rollout, strategy=strategy, may_get_bake=may_get_bake)
+            return changed, HistoryKind.ROLLOUT_CHANGED
         case PauseRollout():
             pause = ordered_hold(command.by, command.reason, snapshot.now_ms)
             return replace(rollout, pause=pause), HistoryKind.ROLLOUT_PAUSED
@@ -560,6 +566,8 @@ def _skip(snapshot: Snapshot, rollout: Rollout, command: SkipNode) -> Rollout:
     """
     node, turn = command.node, rollout.turn_of(command.node)
     check_member(snapshot, rollout, node)
+    if command.as_is:
+        return _skip_as_is(snapshot, rollout, node)
     ends_step = command.now and turn is not None
     if rollout.phase is RolloutPhase.ABORTED and not ends_step:
         raise _already_aborted(rollout)
@@ -568,6 +576,22 @@ def _skip(snapshot: Snapshot, rollout: Rollout, command: SkipNode) -> Rollout:
         now = run(advised.Skip(now=True), node).to("interrupt the running step")
         raise Refusal(f"{node} is skipped already", Rule.SKIPPED, now if turn else _SEE_NODES)
     return left
+
+
+def _skip_as_is(snapshot: Snapshot, rollout: Rollout, node: str) -> Rollout:
+    """Return the rollout with a node left out that returns with its partial install (R66)."""
+    turn, member = rollout.turn_of(node), snapshot.members.get(node)
+    progress = turn_progress(member, turn) if turn is not None else None
+    is_partial = member and progress and progress.is_partly_installed(member.installed)
+    if turn is None or not (is_partial and is_stopped(progress, turn)):
+        raise Refusal(
+            f"--as-is needs a failed install step, and {node} has none",
+            Rule.NOTHING_TO_DO,
+            fix("leave the option out"),
+            _SEE_NODES,
+        )
+    left = skip_member(snapshot, include_again(rollout, node), node)
+    return replace_turn(left, replace(abandon_turn(turn, now=True), as_is=True))
 
 
 def _abort(
@@ -579,9 +603,12 @@ def _abort(
     if command.rollback:
         back = roll_back_all(snapshot, rollout, now=command.now)
         _check_not_too_late(snapshot, back)
-        if back == with_last_good(snapshot, rollout):
+        takes_over = rollout.rolls_back_unattended and not command.owner
+        if back == with_last_good(snapshot, rollout) and not takes_over:
             raise _already_rolling_back(snapshot, rollout)
-        return replace(back, aborted_by=command.by), HistoryKind.ROLLED_BACK
+        # A pipeline names itself as the owner, and nobody may be watching it (R82).
+        back = replace(back, aborted_by=command.by, is_ordered=not command.owner)
+        return back, HistoryKind.ROLLED_BACK
     match rollout.phase:
         case RolloutPhase.ROLLING_BACK:
             # An abort would end the rollback halfway, and leave some nodes with the bad release.

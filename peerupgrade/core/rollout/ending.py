@@ -7,7 +7,12 @@ import dataclasses
 from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import good_release, release_to_restore
+from peerupgrade.core.model.good_release import (
+    good_release,
+    release_to_restore,
+    removed_by,
+    removed_releases,
+)
 from peerupgrade.core.model.holders import held_release, with_own_hold
 from peerupgrade.core.model.holds import Hold, HoldCause
 from peerupgrade.core.model.member import StoppedNode
@@ -209,6 +214,8 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
         end = replace(end, others_coped=earlier.others_coped)
     if not rollout.kind.keeps_versions:
         end = replace(end, given_up=rejected_after(snapshot, rollout))
+        removed = {one.text: one for one in (*removed_releases(record), *removed_by(end))}
+        end = replace(end, removed=tuple(removed.values()))
         end = replace(end, unprepared=restored_unprepared(snapshot))
         if end.has_succeeded and held_release(record) == rollout.version:
             record = without_abort_hold(record)

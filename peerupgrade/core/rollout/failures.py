@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from peerupgrade.core.liveness.verdicts import Liveness, failed_names
 from peerupgrade.core.model.notes import RollbackScope
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnStep
-from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.model.snapshot import RolloutSnapshot
 from peerupgrade.core.raising.acting import Decision, DecisionKind
@@ -117,6 +116,14 @@ def _retry(trouble: Trouble) -> Decision:
     return _adjusted(trouble, again, why)
 
 
+def _start_again(trouble: Trouble) -> Decision:
+    """Order another start of the good release. The pause lasts until one has succeeded."""
+    assert trouble.turn is not None
+    progress, node = trouble.progress, trouble.member.id
+    again = replace_turn(trouble.rollout, replace(trouble.turn, attempt=progress.attempt + 1))
+    return _adjusted(trouble, again, f"{node} tries again to start {progress.version}")
+
+
 def _prepare_later(trouble: Trouble) -> Decision:
     """End the turn. The member gets a second turn, with a prepare step, unless it recovers."""
     version = trouble.progress.version
@@ -137,14 +144,12 @@ def _restore_working(trouble: Trouble) -> Decision:
         if turn.node != member.id
     )
     turns = (*others, Turn(record.next_id, member.id, went.before, trouble.now_ms))
-    restoring = replace(rollout, turns=turns, preparing=())
-    if rollout.phase is RolloutPhase.ROLLING_BACK:
-        # The rollback becomes an upgrade again, so that `resume` spreads the release that works.
-        # The old release fails by itself, so all members are excused, and the policy changes so
-        # that no later failure starts the same rollback again.
-        strategy = dataclasses.replace(rollout.strategy, on_unhealthy=OnUnhealthy.PAUSE)
-        forward = replace(restoring, rollback=False, cause="", strategy=strategy)
-        restoring = excuse(forward, snapshot.members.keys())
+    # The rollback becomes an upgrade again, so that `resume` spreads the release that works. The
+    # old release fails by itself, so all members are excused, and the policy changes so that no
+    # later failure starts the same rollback again.
+    strategy = dataclasses.replace(rollout.strategy, on_unhealthy=OnUnhealthy.PAUSE)
+    forward = replace(rollout, turns=turns, preparing=(), rollback=False, strategy=strategy)
+    restoring = excuse(replace(forward, cause="", is_ordered=None), snapshot.members.keys())
     cause = "its probes fail" if rollout.pause is None else rollout.pause.reason
     why = (
         f"no node was in service after the return to {went.version} ({cause}), so"
@@ -213,15 +218,21 @@ RESPONSES = (
         "The node has had the release, but its files may be gone. A retry prepares it (R76)."),
     Row({Kind.OUTAGE}, lambda _: True, _restore_working,
         "The new release may have broken the old one for good, as by a migration (R82)."),
+    Row({Kind.RESTORED}, lambda t: t.has_paused_rollout and t.has_recovered, _accept,
+        "The cause of the pause is gone, as when the operator has restored a database (R82)."),
+    Row({Kind.RESTORED}, lambda t: t.has_paused_rollout and t.is_due_to_start_again, _start_again,
+        "No other release may come back, so the host keeps trying the good one (R82)."),
 
     # --- rolling back ---
+    Row({Kind.UPGRADED, Kind.BYSTANDER}, lambda t: t.may_be_stalled and t.may_turn_help, _wait,
+        "The probes say nothing about the release before the other node's step is over (R77)."),
     Row({Kind.STEP}, lambda t: t.goes_forward and t.release_fails and t.wants(_ALL), _roll_back_all,
-        "The new release does not come up, and the operator has asked for a rollback."),
+        "The new release does not come up."),
     Row({Kind.STEP}, lambda t: t.goes_forward and t.release_fails and t.wants(_NODE),
         _roll_back_node,
         "The new release does not come up, and the operator has asked to roll back single nodes."),
     Row({Kind.UPGRADED}, lambda t: t.wants(_ALL), _roll_back_all,
-        "The new release has failed after its turn, and the operator has asked for a rollback."),
+        "The new release has failed after its turn."),
     Row({Kind.UPGRADED}, lambda t: t.wants(_NODE), _roll_back_node,
         "The new release has failed after its turn, and the operator has asked to roll back single"
         " nodes."),
@@ -233,6 +244,11 @@ RESPONSES = (
     # --- going on ---
     Row({Kind.STEP}, lambda t: t.goes_forward and t.is_tolerated, _leave_out,
         "The rollout's options allow this many failures."),
+    Row({Kind.STEP}, lambda t: t.goes_forward and t.install_fails and t.wants(_ALL), _roll_back_all,
+        "The release may not exist, and the host must not stay down with a part of it (R66)."),
+    Row({Kind.STEP}, lambda t: t.goes_forward and t.install_fails and t.wants(_NODE),
+        _roll_back_node,
+        "As in the row above, but the operator has asked to roll back single nodes."),
     Row(set(Kind), lambda t: t.rollout.pause, _wait,
         "The rollout is paused already, and the first reason for the pause must not be"
         " overwritten."),

@@ -54,7 +54,6 @@ from peerupgrade.core.rollout.members import (
     names_in_doubt,
     names_in_maintenance,
     names_in_turn,
-    parse_id,
     pending_names,
     upgraded_names,
 )
@@ -220,23 +219,12 @@ def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> 
     if member and member.turn_progress and member.turn_progress.undo_began is not None:
         yield reasons.paused_by_takeover(pause, member, rollout)
         return
-    if member and _was_upgraded_again(rollout, member):
-        yield reasons.paused_by_outage(pause, member)
-        return
     recovered = (
         pause.faulty_node in upgraded_names(snapshot) | pending_names(snapshot)
         and is_healthy(snapshot.members[pause.faulty_node].health)
         and pause.faulty_node not in liveness.unreachable
     )
     yield reasons.paused(pause, recovered=recovered)
-
-
-def _was_upgraded_again(rollout: Rollout, member: Member) -> bool:
-    """True if a downgrade has failed on this member, and has given it its newer release again."""
-    work = member.turn_progress
-    if rollout.kind is not RolloutKind.DOWNGRADE or work is None:
-        return False
-    return parse_id(work.turn) > parse_id(rollout.id) and work.version > rollout.version
 
 
 # --- members that are down or in maintenance ------------------------------------------------------

@@ -28,7 +28,6 @@ from peerupgrade.core.messages.effects import (
 from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnStep
-from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.rollout import turn_moves as moves
 from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.turn_facts import Attempt, Facts, attempt_key
@@ -64,7 +63,7 @@ class NodeUpgrade:
         self._read_turn()
         membership, progress = self.membership, self.membership.disk.saved.turn_progress
         is_idle = self._turn is None and (progress is None or progress.state is TurnState.ENDED)
-        if is_idle and membership.rule != Rule.INSTALLED_BELOW_ACTING:
+        if is_idle and not membership.needs_other_release:
             self._lacks_store_since_s = None
             return []
         self._watch_store(now)
@@ -245,7 +244,7 @@ def _turn_event(progress: TurnProgress) -> Emit:
         task = progress.task
         return Emit(EventName.TURN, task, f"Running the task {task!r} on this node.")
     change = progress.change_text
-    if progress.catches_up:
+    if progress.catches_up and not progress.restores:
         return Emit(
             EventName.TURN, change, f"This node has missed a rollout. Upgrading it {change}."
         )

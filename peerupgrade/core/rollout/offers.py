@@ -74,8 +74,8 @@ def command_of(way: Way, by: str) -> commands.OperatorCommand | None:
             command = commands.ChangeRollout(dict(changes), by)
         case advised.Retry(unprepared):
             command = commands.RetryNode(node, by, unprepared=unprepared)
-        case advised.Skip(now):
-            command = commands.SkipNode(node, by, now=now)
+        case advised.Skip(now, as_is):
+            command = commands.SkipNode(node, by, now=now, as_is=as_is)
         case advised.Pause(reason):
             command = commands.PauseRollout(by, reason)
         case advised.Abort(now):

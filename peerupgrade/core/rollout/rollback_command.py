@@ -23,6 +23,7 @@ upgrade.
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterable
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -38,6 +39,8 @@ from peerupgrade.core.model.good_release import (
 )
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holders import holds_of
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
@@ -95,7 +98,8 @@ class StartDowngrade(Struct, frozen=True):
     `strategy` has the options of the rollout, such as how many nodes may be down at once. Options
     that delay or roll back a newer version do not apply. With `now`, the running steps of the
     rollout that is rolled back are interrupted. With `converts_back`, documents in newer formats
-    are converted back before any node is taken down.
+    are converted back before any node is taken down. `is_unknown` says that the cluster has no
+    record of the release, and that the operator has not confirmed it.
     """
 
     version: Version
@@ -105,6 +109,7 @@ class StartDowngrade(Struct, frozen=True):
     skip: tuple[str, ...] = ()
     now: bool = False
     converts_back: bool = False
+    is_unknown: bool = False
 
 
 def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade | SetRollout:
@@ -152,7 +157,7 @@ def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
             return None
     elif rollout.kind.can_be_rolled_back:
         back = roll_back_all(snapshot, rollout, now=command.now)
-        back = replace(back, aborted_by=command.by)
+        back = replace(back, aborted_by=command.by, is_ordered=True)
     else:
         return None
     good = good_release(record, back)
@@ -161,7 +166,7 @@ def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
     if rollout is not None and rollout.phase is RolloutPhase.ROLLING_BACK:
         # The rollback is running already. Starting it afresh would undo the pause and the skips
         # that operators have ordered since.
-        return _with_interrupts(snapshot, rollout) if command.now else None  # mutant: R40 repeated
+        return _repeated(snapshot, rollout, now=command.now)  # mutant: R40 repeated
     changes = changes_of(command.strategy)
     # A budget given as a number replaces a percentage that the upgrade had.
     if "budget" in changes:
@@ -170,13 +175,14 @@ def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
     return leave_out(snapshot, replace(back, strategy=strategy), command.skip)
 
 
-def _with_interrupts(snapshot: Snapshot, rollback: Rollout) -> Rollout | None:
-    """Return a rollback that interrupts the steps left over from its upgrade; None if none runs.
+def _repeated(snapshot: Snapshot, rollback: Rollout, *, now: bool) -> Rollout | None:
+    """Return a running rollback after an operator has ordered it, too; None if nothing changes.
 
+    It is no longer unattended. With `now`, the steps left over from its upgrade are interrupted.
     Nothing else changes, because a pause or a skip must outlast a repetition of the command.
     """
-    changed = rollback
-    for turn in rollback.turns:
+    changed = replace(rollback, is_ordered=True) if rollback.rolls_back_unattended else rollback
+    for turn in rollback.turns if now else ():
         progress = turn_progress(snapshot.members.get(turn.node), turn)
         if turn.abandoned and not (progress and progress.is_restoring):
             changed = replace_turn(changed, replace(turn, interrupts=turn.interrupts + 1))
@@ -257,7 +263,29 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
         if newer:
             evidence = f"every node with a newer version than {version} is skipped"
         found.append(Obstacle(Rule.NOTHING_TO_DO, evidence, (SEE_VERSIONS,)))
+    elif command.is_unknown:
+        found += _unproved_release(snapshot, command, newer)
     return found
+
+
+def _unproved_release(
+    snapshot: FormedSnapshot, command: StartDowngrade, newer: Iterable[Member]
+) -> list[Obstacle]:
+    """Return an obstacle unless every host gets an unknown release before anything changes."""
+    hosts = (member for member in newer if takes_part(member) and member.id not in command.skip)
+    blind = [one.id for one in hosts if not one.prepares or one.prepare_only_checks]
+    # A mistyped version would become the acting version, and a host would go down for it (R45).
+    if not blind:  # mutant: R45 unknown
+        return []
+    version, good = command.version, rollback_target(snapshot)
+    evidence = (
+        f"the cluster has no record of {version}, and no prepare step on {join_names(blind)} could"
+        " show that it exists"
+    )
+    ways = [run(advised.RollBack(good)).to("return to the last good release")] if good else []
+    confirm = run(advised.RollBack(version, allow_unknown=True))
+    ways.append(replace(confirm, condition=f"if {version} exists and works here"))
+    return [Obstacle(Rule.UNKNOWN_RELEASE, evidence, tuple(ways))]
 
 
 def _unknown_release(snapshot: FormedSnapshot, version: Version) -> list[Obstacle]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import Bake, ClusterRecord, RolloutRecord
-from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.service import is_in_doubt
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
@@ -22,6 +23,7 @@ from peerupgrade.core.rollout.members import (
 
 _RECOVERY_MS = 10_000
 OUTAGE_MS = 20_000  # programs may need a moment to replace a node, as by electing a new leader
+_RESTART_PAUSES = Backoff(15.0, 120.0)
 
 
 def recovers_until_ms(member: Member, from_ms: int = 0) -> int:
@@ -37,10 +39,22 @@ def recovers_until_ms(member: Member, from_ms: int = 0) -> int:
 def judged_at_ms(rollout: Rollout, member: Member) -> int:
     """Return from when the failure of an upgraded member pauses or rolls back the rollout.
 
-    In a downgrade, the member may have been unable to recover until the last turn had ended.
+    The member may have been unable to recover until the last turn had ended.
     """
-    is_downgrade = rollout.kind is RolloutKind.DOWNGRADE
-    return recovers_until_ms(member, rollout.turn_ended_at_ms if is_downgrade else 0)
+    return recovers_until_ms(member, rollout.turn_ended_at_ms)
+
+
+def stall_ends_at_ms(installer: Member) -> int:
+    """Return when the other programs have had time to recover from a member's install step.
+
+    The store does not note the end of that step, so the time counts from the member's last report.
+    """
+    return installer.changed_at_ms + _RECOVERY_MS
+
+
+def starts_again_at_ms(member: Member, turn: Turn) -> int:
+    """Return when a member tries again to start the good release, which has failed to come up."""
+    return member.changed_at_ms + round(1000 * _RESTART_PAUSES.pause_s(turn.attempt))
 
 
 def returns_until_ms(record: ClusterRecord, member: Member) -> int:

@@ -28,7 +28,7 @@ from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model.holds import HoldCause
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.rollout import Rollout, Turn
+from peerupgrade.core.model.rollout import Rollout, Turn, TurnState
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind
@@ -209,6 +209,9 @@ def _end_turns(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Deci
         return None
     rollout = note_how_others_coped(snapshot, _note_unfinished_tasks(snapshot, over, gone), over)
     names = {turn.node for turn in over}
+    for name in names if rollout.takes_all_back else ():
+        if name in members and _is_restored(members[name]):
+            rollout = lift_pause_of(rollout, name)  # its failure has passed by itself (R82)
     completed = (one for one in over if one.node in members and not _was_abandoned(snapshot, one))
     done = [turn for turn in completed if turn.attempt == 1]
     ended = replace(
@@ -220,6 +223,11 @@ def _end_turns(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Deci
     )
     texts = "; ".join(turn_text(turn, members.get(turn.node)) for turn in over)
     return changed(DecisionKind.TURN_ENDED, record, ended, texts)
+
+
+def _is_restored(member: Member) -> bool:
+    progress = member.turn_progress
+    return progress is not None and progress.is_restoring and progress.state is TurnState.ENDED
 
 
 def _was_abandoned(snapshot: RolloutSnapshot, turn: Turn) -> bool:

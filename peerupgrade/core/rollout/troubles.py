@@ -56,7 +56,9 @@ from peerupgrade.core.rollout.timing import (
     recovers_until_ms,
     returns_until_ms,
     settles_at_ms,
+    stall_ends_at_ms,
     start_fails_at_ms,
+    starts_again_at_ms,
 )
 from peerupgrade.core.rollout.turns import RELEASE_STEPS, is_stopped, turn_progress, turn_text
 
@@ -121,9 +123,28 @@ class Trouble:
     @property
     def release_fails(self) -> bool:
         """True if the release that the turn has installed does not come up."""
-        # Only in these steps does the release run. A failed drain or install step may be the host's
-        # fault, and is no reason to roll the release back.
+        # Only in these steps does the release run. A failed drain step is the fault of the host or
+        # of its load balancer, and is no reason to roll the release back.
         return self.has_failed and self.progress.step in RELEASE_STEPS  # mutant: turn start
+
+    @property
+    def install_fails(self) -> bool:
+        """True if the member's install step has failed, which leaves it without a release."""
+        # A pause would keep the host out of service, and for a single host that is an outage.
+        return self.has_failed and self.progress.step is TurnStep.INSTALL  # mutant: R66 back
+
+    @property
+    def has_paused_rollout(self) -> bool:
+        """True if the rollout is paused for this member's failure."""
+        pause = self.rollout.pause
+        return pause is not None and pause.faulty_node == self.member.id
+
+    @property
+    def is_due_to_start_again(self) -> bool:
+        """True if the step that starts or verifies the release has failed a while ago."""
+        assert self.turn is not None
+        is_due = self.now_ms >= starts_again_at_ms(self.member, self.turn)
+        return self.has_failed and self.progress.has_installed and is_due
 
     @property
     def is_tolerated(self) -> bool:
@@ -185,12 +206,25 @@ class Trouble:
         return self.progress.skipped_prepare  # mutant: R76 retry
 
     @property
+    def may_be_stalled(self) -> bool:
+        """True if the member fails its probes during another one's install step, or just after."""
+        snapshot, running = self.snapshot, running_turns(self.snapshot, self.liveness)
+        turns = (turn for turn in self.rollout.turns if turn.node in running)
+        # A migration in that step may lock a table, and so stall the programs of a good release.
+        return self._fails_probes and any(  # mutant: R77 stalled
+            _may_stall_others(snapshot.members.get(turn.node), turn, self.now_ms) for turn in turns
+        )
+
+    @property
+    def _fails_probes(self) -> bool:
+        return fails_probes(self.member.health) and self.liveness.is_alive(self.member.id)
+
+    @property
     def is_beside_turn(self) -> bool:
         """True if the member fails its probes while another one is in its turn."""
-        is_failing = fails_probes(self.member.health) and self.liveness.is_alive(self.member.id)
         # The other turn may be a temporary cause, so a good release is not paused for this failure.
         # mutant: R77 pause
-        return is_failing and bool(running_turns(self.snapshot, self.liveness))
+        return self._fails_probes and bool(running_turns(self.snapshot, self.liveness))
 
     @property
     def failed_starts(self) -> frozenset[str]:
@@ -216,6 +250,16 @@ class Trouble:
             other.installed > good and (goes_back(self.rollout, other) or is_unhealthy(other))
             for other in others
         )
+
+
+def _may_stall_others(member: Member | None, turn: Turn, now_ms: int) -> bool:
+    """True during the install step of a turn, and until the others have had time to recover."""
+    progress = turn_progress(member, turn)
+    if member is None or progress is None or progress.state is not TurnState.RUNNING:
+        return False
+    if progress.step in RELEASE_STEPS and not progress.kind.keeps_version:
+        return now_ms < stall_ends_at_ms(member)
+    return progress.step is TurnStep.INSTALL
 
 
 def _fails_probes_with(release: Version, member: Member) -> bool:
@@ -272,7 +316,7 @@ def _restored(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> Ite
 def _last_that_worked(
     snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness, overdue: Collection[str]
 ) -> Member | None:
-    """Return a member whose newer release may end the outage after a failed rollback (R82).
+    """Return a member whose newer release may end the outage after an automatic rollback (R82).
 
     `overdue` names the members whose turns have not failed yet, but are not worth waiting for.
     """
@@ -280,30 +324,18 @@ def _last_that_worked(
     # A pause shows a failure only if a member has caused it. An operator who has paused the rollout
     # is there to decide.
     has_failed = overdue if rollout.pause is None else rollout.pause.faulty_node in snapshot.members
+    # Whoever orders a rollback has rejected the release. The old one may fail only because they are
+    # restoring its database, which the newer release would damage again.
+    if not rollout.rolls_back_unattended:  # mutant: R82 ordered
+        return None
     # The other nodes may recover by themselves, now that the new release is gone from this one.
-    if not (rollout.takes_all_back and has_failed) or now_ms < settles_at_ms(rollout):
+    if not has_failed or now_ms < settles_at_ms(rollout):
         return None
     living = groups.by_name(snapshot, frozenset(filter(liveness.is_alive, snapshot.members)))
     # Bringing back a rejected release is a last resort, so it is not done while anybody serves.
     if not all(map(_is_out_of_use, living)):  # mutant: R82 serves
         return None
-    last = next((member for member in living if _may_return(snapshot, member, overdue)), None)
-    if last is None or rollout.cause:  # only an automatic rollback has a cause
-        return last
-    # If both releases fail, the fault may lie with neither, but with a database that the operator
-    # is restoring. The newer release could migrate that again.
-    assert last.turn_progress is not None
-    older = last.turn_progress.version
-    both_fail = any(_fails_above(older, rollout, member) for member in living)  # mutant: R82 both
-    return None if both_fail else last
-
-
-def _fails_above(older: Version, rollout: Rollout, member: Member) -> bool:
-    """True if a release above `older` fails on a member, or did until the member's rollback."""
-    progress = member.turn_progress
-    if progress is not None and progress.is_restoring and is_work_of(rollout, progress):
-        return progress.before > older and not progress.may_return
-    return member.installed > older and fails_probes(member.health)
+    return next((member for member in living if _may_return(snapshot, member, overdue)), None)
 
 
 def _is_out_of_use(member: Member) -> bool:

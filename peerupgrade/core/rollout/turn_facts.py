@@ -10,11 +10,16 @@ from peerupgrade.core.membership.health import EXITS_MAX, Prober
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.reports import may_catch_up
 from peerupgrade.core.messages.effects import TurnStepOrder
-from peerupgrade.core.model.good_release import is_too_late, release_to_restore
+from peerupgrade.core.model.good_release import (
+    is_removed_release,
+    is_too_late,
+    release_to_restore,
+)
 from peerupgrade.core.model.member import HealthState, MembershipState, fails_probes, is_healthy
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.catching_up import catch_up_release
@@ -122,7 +127,7 @@ class Facts:
         """True if the node may begin its new turn.
 
         The turn must be on its disk, and the node must be in service and in touch with the store. A
-        node whose release is too old to serve has nothing to lose, and may always begin.
+        node whose release may not serve has nothing to lose, and may always begin.
         """
         record, turn = self.membership.persisted_state.record, self.turn
         assert turn is not None
@@ -130,7 +135,7 @@ class Facts:
         # If the store loses the turn, the node can restore it only from the record on its disk.
         is_saved = saved is not None and saved.id == turn.id  # mutant: R17t
         is_in_service = not (self.is_away or self.is_switching)
-        return (is_saved and is_in_service and not self.is_cut_off) or self.is_too_old
+        return (is_saved and is_in_service and not self.is_cut_off) or self.cannot_serve
 
     @property
     def has_passed_turn(self) -> bool:
@@ -263,9 +268,23 @@ class Facts:
 
     @property
     def is_partly_installed(self) -> bool:
-        """True if the install step has changed the version without succeeding."""
+        """True if the install step has failed, or has changed the version without succeeding."""
         # Without this check, a skip or an abort would put a partial install into service.
         return self.progress.is_partly_installed(self.installed)  # mutant: R66 skip
+
+    @property
+    def may_return_as_is(self) -> bool:
+        """True if an operator has accepted the node's partial install."""
+        return self.own_turn is not None and self.own_turn.as_is and self.is_partly_installed
+
+    @property
+    def may_have_left_files(self) -> bool:
+        """True if the install step that has just failed did so by itself, and works on this disk.
+
+        Only the version judges a step that a restart or an operator has interrupted.
+        """
+        was_stopped = self.own_turn is not None and self.own_turn.interrupts and self.is_abandoned
+        return self.has_begun_here and not (was_stopped or self.membership.config.replaces_pod)
 
     @property
     def is_preparing(self) -> bool:
@@ -327,6 +346,11 @@ class Facts:
         return progress.state is TurnState.FAILED and progress.step in RELEASE_STEPS
 
     @property
+    def has_install_failed(self) -> bool:
+        """True if the turn has stopped because its install step has failed."""
+        return self.progress.state is TurnState.FAILED and self.step is TurnStep.INSTALL
+
+    @property
     def would_be_rolled_back(self) -> bool:
         """True if the master would roll this node back if its release failed to come up."""
         record = self.record
@@ -335,18 +359,22 @@ class Facts:
         is_wanted = rollout.strategy.on_unhealthy is not OnUnhealthy.PAUSE
         return is_wanted and rollout.kind.can_be_rolled_back and not is_too_late(record, rollout)
 
-    # --- catching up (R84) ------------------------------------------------------------------------
+    # --- catching up (R84, R100) ------------------------------------------------------------------
 
     @property
     def is_late(self) -> bool:
-        """True if the node has missed a rollout, and may install the last good release itself."""
+        """True if the node has missed a rollout or a rollback, and may make up for it itself."""
         membership = self.membership
         is_allowed = may_catch_up(membership.config, membership.persisted_state)
-        return is_allowed and self.is_too_old
+        return (is_allowed and self.is_too_old) or self.has_removed_release
 
     @property
     def may_go_on_catching_up(self) -> bool:
-        """True unless an operator has turned `catch_up` off, or installed a release by hand."""
+        """True unless an operator has ended the need for it, or installed a release by hand."""
+        if self.progress.restores:
+            record, before = self.record, self.progress.before
+            is_outdated = has_formed(record) and before < record.acting
+            return is_outdated or is_removed_release(record, before)
         is_untouched = self.step is TurnStep.DRAIN
         return self.membership.config.catches_up and (self.is_too_old or not is_untouched)
 
@@ -360,7 +388,14 @@ class Facts:
     @property
     def catch_up_release(self) -> Version | None:
         """The release to catch up with; None if the node has to wait, as in a freeze."""
-        return catch_up_release(snapshot) if (snapshot := self.fresh_snapshot) else None
+        snapshot, last = self.fresh_snapshot, self.last
+        goes_back = self.has_removed_release or bool(last and last.catches_up and last.restores)
+        return catch_up_release(snapshot, goes_back=goes_back) if snapshot else None
+
+    @property
+    def has_newer_release_by_hand(self) -> bool:
+        """True if an operator has installed a newer release than the one to catch up with."""
+        return self.installed > self.progress.version and not self.progress.restores
 
     # --- the current step -------------------------------------------------------------------------
 
@@ -433,6 +468,19 @@ class Facts:
         record = self.record
         is_below = has_formed(record) and self.installed < record.acting
         return is_below and self.membership.member_state is MembershipState.STANDBY
+
+    @property
+    def has_removed_release(self) -> bool:
+        """True while the node is on standby, because a rollback has removed its release (R100)."""
+        membership = self.membership
+        is_standby = membership.member_state is MembershipState.STANDBY
+        is_removed = is_removed_release(self.record, self.installed)
+        return is_standby and membership.rule == Rule.RELEASE_REMOVED and is_removed
+
+    @property
+    def cannot_serve(self) -> bool:
+        """True while the node is on standby until it gets another release."""
+        return self.is_too_old or self.has_removed_release
 
     @property
     def is_switching(self) -> bool:

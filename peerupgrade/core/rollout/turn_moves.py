@@ -89,19 +89,19 @@ def _version_before(facts: Facts, *, keeps_version: bool) -> Version:
 
 
 def catch_up(facts: Facts) -> TurnProgress:
-    """Begin a turn without an order, or begin it again after a failure (R84)."""
+    """Begin a turn without an order, or begin it again after a failure (R84, R100)."""
     last, record, release = facts.last, facts.record, facts.catch_up_release
     assert record is not None
     assert release is not None
     if last is not None and last.catches_up:
         step = TurnStep.DRAIN if last.step is TurnStep.DRAIN else TurnStep.LEAVE
         again = replace(last, step=step, state=TurnState.RUNNING, attempt=last.attempt + 1, note="")
-        return _preparing(facts, replace(again, version=max(release, facts.installed)))
+        release = release if last.restores else max(release, facts.installed)
+        return _preparing(facts, replace(again, version=release))
     is_partial = last is not None and last.partly_installed
     turn = f"{CATCH_UP_TURN}{record.revision}"
-    return _preparing(
-        facts, TurnProgress(turn, release, facts.installed, partly_installed=is_partial)
-    )
+    first = TurnProgress(turn, release, facts.installed, partly_installed=is_partial)
+    return _preparing(facts, replace(first, restores=facts.has_removed_release))
 
 
 def follow_order(facts: Facts) -> TurnProgress:
@@ -111,9 +111,9 @@ def follow_order(facts: Facts) -> TurnProgress:
     step, a partial install from the failed attempt would go unnoticed (R66).
     """
     is_partly_installed = facts.is_partly_installed
-    return replace(
-        begin(facts), step=TurnStep.LEAVE, replaces_half=is_partly_installed, may_return=False
-    )
+    ordered = replace(begin(facts), step=TurnStep.LEAVE, may_return=False)
+    install_failed = facts.progress.install_failed
+    return replace(ordered, replaces_half=is_partly_installed, install_failed=install_failed)
 
 
 def end_at_once(facts: Facts) -> TurnProgress:
@@ -150,6 +150,8 @@ def next_step(facts: Facts) -> TurnProgress:
     step = _STEPS[_STEPS.index(progress.step) + 1]  # mutant: turn both
     if step is TurnStep.INSTALL and progress.kind.keeps_version:
         step = TurnStep.RESTART
+    if progress.step is TurnStep.INSTALL:
+        progress = replace(progress, install_failed=False)
     return _at(facts, progress, step)
 
 
@@ -169,7 +171,7 @@ def retry(facts: Facts) -> TurnProgress:
         return _preparing(facts, _at(facts, progress, step))
     if step is TurnStep.VERIFY and not facts.has_release:
         step = TurnStep.INSTALL
-    elif step is TurnStep.RETURN and facts.is_too_old:
+    elif step is TurnStep.RETURN and facts.cannot_serve:
         step = TurnStep.LEAVE
     return _at(facts, progress, step)
 
@@ -235,9 +237,20 @@ def restart(facts: Facts) -> TurnProgress:
     return replace(facts.progress, step=TurnStep.RESTART, state=TurnState.RUNNING)
 
 
+def return_as_is(facts: Facts) -> TurnProgress:
+    """Start whatever a failed install step has left, and then return to service."""
+    whole = replace(restart(facts), partly_installed=False, install_failed=False, note="")
+    return replace(whole, version=facts.installed, replaces_half=False, **_PREPARED)
+
+
 def fail(facts: Facts) -> TurnProgress:
     """Report that the step has failed."""
     return replace(facts.progress, state=TurnState.FAILED)
+
+
+def fail_install(facts: Facts) -> TurnProgress:
+    """Report that the install step has failed, and may have left a part of the release."""
+    return replace(fail(facts), install_failed=True)
 
 
 def ask_operator(facts: Facts) -> TurnProgress:
@@ -258,9 +271,10 @@ def fail_unprepared(facts: Facts) -> TurnProgress:
     return replace(fail(facts), note=short_note(f"{version} could not be prepared: {failure.note}"))
 
 
-def fail_too_old(facts: Facts) -> TurnProgress:
+def fail_unfit(facts: Facts) -> TurnProgress:
     """Report that the node cannot serve with its release. An abandoned turn ends all the same."""
-    note = f"{facts.installed} is installed, older than the acting version"
+    why = "older than the acting version" if facts.is_too_old else "which was rolled back"
+    note = f"{facts.installed} is installed, {why}"
     return replace(end_drained(facts) if facts.is_abandoned else fail(facts), note=note)
 
 
@@ -365,6 +379,11 @@ def start_over(facts: Facts) -> TurnProgress:
         # Without an order, only a running undo does not count as abandoned.
         again = replace(again, undo_began=0)
     return _preparing(facts, replace(again, state=TurnState.RUNNING, note=""))
+
+
+def install_again(facts: Facts) -> TurnProgress:
+    """Start over after the install step has failed."""
+    return replace(start_over(facts), install_failed=True)
 
 
 def _first_step_again(facts: Facts) -> TurnStep:

@@ -62,6 +62,7 @@ class Role:
         relies_on_probes: Whether only probes could show that a restarted program works.
         starts_program: Whether the agent or a built-in step starts the program.
         last_start: The start of the program that the node reports when it joins.
+        replaces_pod: Whether the install step replaces the pod that the node runs in.
         prepare_only_checks: Whether the prepare step checks the host, and fetches nothing.
         has_lasting_switches: Whether a switch to another acting version alters something that
             outlives the node, such as a database.
@@ -81,6 +82,7 @@ class Role:
     relies_on_probes: bool = False
     starts_program: bool = False
     last_start: LastStart | None = None
+    replaces_pod: bool = False
     prepare_only_checks: bool = False
     has_lasting_switches: bool = False
     supervision: Supervision | None = None
@@ -215,6 +217,7 @@ class Declaration:
             starts_program=role.starts_program,
             prepares=callbacks.prepares,
             prepare_only_checks=role.prepare_only_checks,
+            replaces_pod=role.replaces_pod,
             turn_wait_ms=turn_wait_ms,
             gossip=gossiping.address if gossiping else "",
             taken_gossip=settings.gossip if gossiping and not gossiping.address else "",
@@ -266,6 +269,7 @@ def _config(settings: Settings, scheme: Scheme) -> NodeConfig:
         partitions=settings.partitions,
         quarantine_s=settings.quarantine_s,
         bake_ms=round((settings.bake_s or 0) * 1000),
+        has_bake_setting=settings.bake_s is not None,
         linger_ms=round(linger_s * 1000),
         ephemeral=settings.ephemeral,
         observes=settings.observer,

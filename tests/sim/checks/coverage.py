@@ -261,6 +261,10 @@ INVARIANTS: Mapping[str, str] = {
         "A container that is cut off or frozen writes the old form after the migration has begun;"
         " or its gate or that migration waits without need."
     ),
+    "S96 a bad release goes away by itself": (
+        "With default settings and nobody there, a bad release serves in the end, a host stays"
+        " down, or a removed release runs again."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # For each rule by which the store refuses a request, the invariant that the rule protects.

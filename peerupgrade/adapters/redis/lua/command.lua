@@ -11,6 +11,7 @@ end
 write({
   revision = text(record.revision + 1),
   rollout = request.rollout,
+  rollout_end = request.rollout_end,
   downgrade = request.downgrade,
   hold = request.hold,
   hold_list = request.hold_list,
