@@ -36,6 +36,12 @@ def test_only_an_upgrade_that_goes_forward_begins_to_blame_its_release(how):
     assert (noted.excused, noted.failing_before) == (None, None)
 
 
+@pytest.mark.parametrize(("last", "excused"), [(UNKNOWN, ()), (health(), ("b",))])
+def test_a_stopped_member_is_another_explanation_only_if_it_had_failed(last, excused):
+    stopped = member("b", health=last, membership=MembershipState.AWAY)
+    assert at_first_turn(member("a"), stopped).excused == excused
+
+
 def test_a_preparation_has_no_bystanders_even_after_a_member_was_excused():
     preparing = excuse(rollout(turn("a"), prepare_only=True), ["a"])
     assert not failed_bystanders(view(member("a", "2.0"), BROKEN, rollout=preparing))

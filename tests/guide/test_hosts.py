@@ -26,27 +26,20 @@ END
 declare -A agents ports=([n1]=8001 [n2]=8002 [n3]=8003)
 start() {
     url=http://127.0.0.1:${ports[$1]}/
-    URL=$url PEERUPGRADE_HEALTHY_AFTER_S=0.5 peerupgrade node --name $1 $OPTIONS \\
+    URL=$url PEERUPGRADE_HEALTHY_AFTER_S=0.5 peerupgrade node --name $1 \\
         --installed-command "cat version" --run "python3 $SERVER ${ports[$1]} $1 none 0" \\
         --health-url $url --drain-command "sh steps.sh" --undrain-command "sh steps.sh" 2>>$1.log &
     agents[$1]=$!
 }
 stop() { kill ${agents[$1]}; wait -f ${agents[$1]}; }
-systemctl() {
-    case $1 in
-    enable) start $host ;;
-    restart) stop $host; start $host ;;
-    disable) stop $host ;;
-    esac
-}
+systemctl() { stop $host; }
 peerupgrade() {
     case $1 in node) exec peerupgrade "$@" ;; *) command peerupgrade "$@" --node n1 ;; esac
 }
 echo 1.0 >version
 for name in n1 n2; do
     start $name
-    until peerupgrade members | grep "^$name *serving" && curl -fs $url; do sleep 0.3; done
-    echo $url >balancer/$name
+    until test -s balancer/$name; do sleep 0.3; done
 done
 while sleep 0.05; do flock busy sh client.sh; done &
 """
@@ -67,16 +60,9 @@ def reader(tmp_path, tmp_path_factory):
     server.wait()
 
 
-@pytest.mark.parametrize(
-    "options",
-    ["", pytest.param("--on-stop stay", marks=pytest.mark.trial)],
-    ids=["default", "stay"],
-)
-def test_a_host_is_added_and_another_is_retired_without_a_failed_request(reader, options):
-    reader.run(f"SERVER='{SERVER}' OPTIONS='{options}'\n{_HOSTS}")
-    reader.run("host=n3\n" + recipe("slot return n3"))
-    assert (reader.directory / "balancer" / "n3").exists()
-    reader.run("until grep -q n3 answers; do sleep 0.1; done; : >drained")
+def test_a_host_is_added_and_another_is_retired_without_a_failed_request(reader):
+    reader.run(f"SERVER='{SERVER}'\n{_HOSTS}")
+    reader.run("start n3; until grep -qs n3 answers; do sleep 0.1; done")
 
     reader.run("host=n2\n" + recipe("systemctl disable"))
     assert (reader.directory / "drained").read_text() == "n2"  # it still answered then

@@ -32,7 +32,6 @@ from tests.sim.releases.programs import NEW, OLD, Programs
 from tests.sim.releases.script import Script
 
 _SOON_S = 12.0  # two pauses between attempts, the default quarantine, and some time to spare
-_DEFAULT_STOP = Stop(leave=True, is_expected_back=True)
 
 
 class Outages(Script):
@@ -161,7 +160,8 @@ class Outages(Script):
             self._restarted.add(machine)
         self.world.feed(machine, SetAway(True))  # as a real node does, for its last requests
         self._wait(self._rng.choice((0.0, 0.1)))
-        self.world.feed(machine, _DEFAULT_STOP)
+        # By default, an embedded node leaves, and an agent with a program stays a member.
+        self.world.feed(machine, Stop(machine.is_embedded, is_expected_back=machine.is_embedded))
         self._expect(lambda: machine.node is None, f"{machine.name} does not stop", "S62")
 
     def _join(self) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
@@ -18,16 +18,21 @@ from peerupgrade.core.model.ways import (
     Act,
     If,
     Way,
+    Ways,
     exclude,
+    fix,
     run,
     start,
 )
 from peerupgrade.core.reasons.codes import Blocker, Trait
 from peerupgrade.core.reasons.member_reasons import outdated_peerupgrade, unreachable
 from peerupgrade.core.reasons.node_reasons import cut_off
-from peerupgrade.core.rollout.members import names_in_turn
+from peerupgrade.core.rollout.members import names_in_turn, stopped_unplanned
 
 _REBOOT_MS = 300_000  # a machine that is started again in its upgrade is back within that time
+_LET_LEAVE = fix('set on_stop = "leave" on them').to(
+    "keep autoscaled hosts from causing such waits"
+)
 
 
 def with_missing_members(
@@ -129,9 +134,21 @@ def with_signs_of_life(
     """Add to each blocker about a missing member when the store and gossip last heard from it.
 
     The blockers of a member that is known to run lose the advice to exclude it. Those of a stopped
-    member get a caution, because an agent stops only a program that it runs itself.
+    member get a caution, because an agent stops only a program that it runs itself. They also name
+    the setting for hosts that never return.
     """
-    return [_with_signs(blocker, snapshot, liveness, gossip) for blocker in blockers]
+    stopped = stopped_unplanned(snapshot) if snapshot is not None else frozenset[str]()
+    shown = (_with_signs(blocker, snapshot, liveness, gossip) for blocker in blockers)
+    return [replace(one, ways=tuple(_with_setting(one.ways, stopped))) for one in shown]
+
+
+def _with_setting(ways: Ways, stopped: AbstractSet[str]) -> Iterator[Way]:
+    """Follow the advice to exclude a stopped member by the setting that makes it unnecessary."""
+    for way in ways:
+        is_of_stopped = way.act == Act.EXCLUDE and not stopped.isdisjoint(way.nodes)
+        yield way
+        if is_of_stopped:
+            yield _LET_LEAVE
 
 
 def _with_signs(

@@ -29,7 +29,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, MembershipState
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, once_for_each
 
 ANSWER_MS = 2000  # how long a busy member may take to check in, once that is due
 _MISSED_MAX = 3  # a member that has missed so many check-ins does not reach the store
@@ -128,6 +128,20 @@ def failed_names(snapshot: Snapshot, liveness: Liveness) -> frozenset[str]:
         member.id
         for member in down
         if not member.check_in_ms or _is_long_silent(member, snapshot.now_ms)
+    )
+
+
+@once_for_each
+def stopped_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the members that have said that they do not serve, and have long been silent since.
+
+    A node that is only restarted is usually back sooner.
+    """
+    away = groups.by_membership(snapshot).get(MembershipState.AWAY, ())
+    return frozenset(
+        member.id
+        for member in map(snapshot.members.__getitem__, away)
+        if member.check_in_ms and _is_long_silent(member, snapshot.now_ms)
     )
 
 

@@ -30,7 +30,7 @@ from peerupgrade.core.raising.downgrade import obstacles
 from peerupgrade.core.raising.obstacles import Obstacle
 from peerupgrade.core.rollout.commands import IN_ROLLBACK
 from peerupgrade.core.rollout.forecast import forecast_rollout
-from peerupgrade.core.rollout.members import takes_part
+from peerupgrade.core.rollout.members import stopped_unplanned, takes_part
 from peerupgrade.core.rollout.offers import Offers
 from peerupgrade.core.rollout.rollback import failing_with_older
 from peerupgrade.core.rollout.rollback_command import (
@@ -184,6 +184,11 @@ def _with_dead(
     They are no obstacle, because they may return. A skip does not help if the acting version falls,
     since every serving member must confirm that before any is taken down (R13).
     """
+    stopped = stopped_unplanned(snapshot)
+    if stopped and plan.order:
+        warning = f"it goes on without {names_in_prose(stopped)}, so fewer nodes serve meanwhile"
+        order = tuple(name for name in plan.order if name not in stopped)
+        plan = replace(plan, order=order, warnings=(warning, *plan.warnings))
     silent = liveness.names(Verdict.DOWN, Verdict.STOPPED, Verdict.CUT_OFF)
     serving = {n for n in silent if snapshot.members[n].membership is MembershipState.SERVING}
     names = tuple(sort_naturally(silent.intersection(plan.order).union(serving if lowers else ())))

@@ -24,7 +24,9 @@ from peerupgrade.core.data.progress import (
     has_both_kinds,
     hook_progress,
 )
+from peerupgrade.core.liveness.verdicts import stopped_names
 from peerupgrade.core.model import groups
+from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import Member, MembershipState
@@ -686,6 +688,9 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
     installed, blockers = groups.by_installed(snapshot), []
     older = frozenset[str]().union(*(names for version, names in installed if version < highest))
     older, last = older - expected, record.rollout_end
+    # If a rollback has missed only stopped members, nothing is left to do on the others.
+    if installed[-1][1] <= stopped_names(snapshot) and is_rejected_release(record, highest):
+        older = frozenset()
     was_downgrade = last is not None and last.kind is RolloutKind.DOWNGRADE
     missed = f"{highest} is on {join_names(installed[-1][1])}" if was_downgrade and older else ""
     standby = groups.by_membership(snapshot).get(MembershipState.STANDBY, frozenset())

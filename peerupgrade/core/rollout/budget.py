@@ -4,6 +4,8 @@ Theory of operation: the budget protects working programs. Rolling back a broken
 which costs nothing, so it does not wait for other members that are down (R64). Repairs still run
 no more than a budget at a time, because an unhealthy program may answer some of its requests.
 
+A stopped member counts against the budget of an upgrade, but holds up no rollback (R70).
+
 Going forward, even a broken program waits for a dead machine. It may be unhealthy only because that
 peer is missing, as in a database that is one node away from losing its quorum.
 """
@@ -26,6 +28,7 @@ from peerupgrade.core.rollout.members import (
     names_in_turn,
     rollout_names,
     running_turns,
+    stopped_unplanned,
     upgraded_names,
 )
 from peerupgrade.core.rollout.stages import upgrades_left
@@ -41,12 +44,18 @@ def down_and_budget(
     """
     rollout, budget = snapshot.record.rollout, rollout_budget(snapshot)
     in_turn = blocking_turns(snapshot, member, liveness)
-    others = _down_without_turn(snapshot, member, liveness) - in_turn
+    others = _down_without_turn(snapshot, member, liveness) - in_turn - _excused(snapshot, member)
     if not is_rolling_back(rollout, member):
         # A member in maintenance uses the budget, but does not take the place of a canary.
         planned = len(others & names_in_maintenance(snapshot))
         budget = min(budget, planned + upgrades_before_review(snapshot, rollout))
     return in_turn | others, budget
+
+
+def _excused(snapshot: RolloutSnapshot, member: Member) -> frozenset[str]:
+    """Return the stopped members, if `member` goes back and so does not wait for them."""
+    is_rollback = goes_back(snapshot.record.rollout, member)
+    return stopped_unplanned(snapshot) if is_rollback else frozenset()
 
 
 def _down_without_turn(
@@ -95,12 +104,13 @@ def slot_budget(snapshot: RolloutSnapshot, member: Member, liveness: Liveness = 
     """Return the limit on down members to send with a request to take `member` down.
 
     The store enforces this limit, but does not know of all members that are down, such as
-    unreachable ones. So their number is subtracted from the rollout's own limit. For a repair, the
-    store counts too many, so those are added.
+    unreachable ones. So their number is subtracted from the rollout's own limit. For a repair, or
+    beside a stopped member in a rollback, the store counts too many, so those are added.
     """
     down, _ = down_and_budget(snapshot, member, liveness)
     in_store = members_down_in_store(snapshot)
-    ignored = in_store - down if _is_repair(snapshot, member, liveness) else ()
+    is_repair = _is_repair(snapshot, member, liveness)
+    ignored = in_store - down if is_repair else _excused(snapshot, member)
     return rollout_budget(snapshot) - len(down - in_store) + len(ignored)
 
 

@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from peerupgrade.core.liveness.conditions import condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import Member, fails_probes
+from peerupgrade.core.model.member import Member, MembershipState, fails_probes
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import RolloutRecord
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnState, TurnStep
@@ -71,7 +71,9 @@ def note_earlier_failures(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollou
     if rollout.kind is not RolloutKind.UPGRADE or not rollout.phase.goes_forward:
         return rollout
     if rollout.excused is None:
-        rollout = excuse(rollout, names_in_doubt(snapshot))
+        rollout = excuse(
+            rollout, names_in_doubt(snapshot) - groups.names_where(snapshot, _is_resting)
+        )
     if rollout.failing_before is not None:
         return rollout
     record = snapshot.record
@@ -83,6 +85,15 @@ def note_earlier_failures(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollou
     rejected = groups.names_where(snapshot, has_rejected_release, record)
     is_explained = failing <= rejected and len(rejected) < len(snapshot.members)
     return replace(rollout, failing_before=() if is_explained else tuple(sort_naturally(failing)))
+
+
+def _is_resting(member: Member) -> bool:
+    """True if a member is away, and its program had not failed before.
+
+    Its health is unknown, but that is no sign of a fault. If it counted as one, a stopped host
+    would turn an automatic rollback into a pause; see `has_other_explanation`.
+    """
+    return member.membership is MembershipState.AWAY and not is_unhealthy(member)
 
 
 def _has_just_failed(member: Member) -> bool:
@@ -110,6 +121,7 @@ def note_how_others_coped(
     troubled = groups.names_where(snapshot, _had_health_trouble, min(began_ms))
     outdated = groups.names_where(snapshot, _is_outdated, snapshot.record.acting)
     ignored = names_in_turn(snapshot).union(rollout.excused or (), rollout.skipped, outdated)
+    ignored |= groups.names_where(snapshot, _is_resting)
     # If no other member has probes, the absence of failures proves nothing.
     if not groups.names_where(snapshot, _is_monitored) - ignored:
         return rollout

@@ -39,6 +39,8 @@ from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
     is_work_of,
     members_not_back,
+    needs_turn,
+    passed_over,
     pending_names,
     restored_unprepared,
     rollout_names,
@@ -206,9 +208,18 @@ def _note_incomplete_rollback(snapshot: RolloutSnapshot, rollout: Rollout) -> Ro
     return replace(rollout, skipped=tuple(sort_naturally(rollout.skipped_set.union(*newer))))
 
 
+def _note_stopped(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
+    """Return the rollout with the stopped members that it has missed listed as skipped."""
+    stopped = map(snapshot.members.__getitem__, passed_over(snapshot))
+    missed = (member.id for member in stopped if needs_turn(snapshot.record, rollout, member))
+    return replace(rollout, skipped=tuple(sort_naturally(rollout.skipped_set.union(missed))))
+
+
 def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
     record: ClusterRecord = snapshot.record
-    end = EndedRollout.of(rollout, now_ms, all_left_out=_are_all_left_out(snapshot, rollout))
+    all_left_out = _are_all_left_out(snapshot, rollout)
+    rollout = _note_stopped(snapshot, rollout)
+    end = EndedRollout.of(rollout, now_ms, all_left_out=all_left_out)
     earlier = record.task_end if rollout.kind.keeps_versions else record.rollout_end
     if end.others_coped is None and earlier is not None:
         end = replace(end, others_coped=earlier.others_coped)

@@ -20,7 +20,7 @@ from operator import attrgetter
 from typing import Any, TypeAlias
 
 from peerupgrade.core.liveness.conditions import condition_of
-from peerupgrade.core.liveness.verdicts import Liveness
+from peerupgrade.core.liveness.verdicts import Liveness, stopped_names
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import (
     good_release,
@@ -119,17 +119,18 @@ def is_last(member: Member) -> bool:
 @once_for_each
 def pending_members(snapshot: Snapshot) -> Sequence[Member]:
     """List the members of `pending_names` in the rollout's normal order."""
-    places, under_way = _by_queue_position(snapshot), names_in_turn(snapshot)
+    places, names = _by_queue_position(snapshot), pending_names(snapshot)
     pending: list[Member] = []
     for place in sorted(places):
-        pending += groups.by_name(snapshot, places[place] - under_way)
+        pending += groups.by_name(snapshot, places[place] & names)
     return pending
 
 
 @once_for_each
 def pending_names(snapshot: Snapshot) -> frozenset[str]:
     """Name the members that still wait for their upgrade or rollback, if there is a rollout."""
-    return frozenset[str]().union(*_by_queue_position(snapshot).values()) - names_in_turn(snapshot)
+    queued = frozenset[str]().union(*_by_queue_position(snapshot).values())
+    return queued - names_in_turn(snapshot) - passed_over(snapshot)
 
 
 @once_for_each
@@ -181,6 +182,28 @@ def names_in_turn(snapshot: Snapshot) -> frozenset[str]:
 def names_in_maintenance(snapshot: Snapshot) -> frozenset[str]:
     """Return the members whose slot an operator or a script holds."""
     return frozenset(slot.id for slot in snapshot.slots.values() if not slot.rollout_id)
+
+
+def stopped_unplanned(snapshot: Snapshot) -> frozenset[str]:
+    """Return the stopped members that neither the rollout nor a script has taken down."""
+    stopped = stopped_names(snapshot)
+    return stopped and stopped - names_in_turn(snapshot) - names_in_maintenance(snapshot)
+
+
+@once_for_each
+def passed_over(snapshot: Snapshot) -> frozenset[str]:
+    """Return the stopped members that a rollback or a downgrade treats as skipped (R70).
+
+    A rollback is urgent, and such a host may be gone for good. If it returns in time, it gets its
+    turn like any other.
+    """
+    rollout = snapshot.record.rollout if snapshot.record is not None else None
+    if rollout is None or not rollout.takes_all_back:
+        return frozenset()
+    stopped = stopped_unplanned(snapshot)
+    # Some member has to show that the older release exists, before the acting version falls (R45).
+    is_unproven = rollout.phase is RolloutPhase.PREPARING and len(stopped) == len(snapshot.members)
+    return frozenset() if is_unproven else stopped
 
 
 def running_turns(snapshot: Snapshot, liveness: Liveness) -> frozenset[str]:
@@ -351,8 +374,12 @@ def target_version(record: FormedRecord, rollout: Rollout, member: Member) -> Ve
 
 
 def names_in_doubt(snapshot: Snapshot) -> frozenset[str]:
-    """Return members whose program's health is in doubt, unless an operator has skipped them."""
-    return groups.names_where(snapshot, is_in_doubt) - _skipped_by_operator(snapshot)
+    """Return members whose program's health is in doubt, unless an operator has skipped them.
+
+    A stopped member is simply down, unless its program had failed before.
+    """
+    stopped = stopped_unplanned(snapshot) - groups.names_where(snapshot, is_unhealthy)
+    return groups.names_where(snapshot, is_in_doubt) - stopped - _skipped_by_operator(snapshot)
 
 
 def impaired_names(snapshot: Snapshot) -> frozenset[str]:
@@ -388,15 +415,17 @@ def _is_changed_and_broken(record: RolloutRecord, member: Member) -> bool:
 
 
 def _skipped_by_operator(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of members that were skipped by an operator, not by the rollout itself."""
+    """Return the members that an operator has skipped, or has stopped during a rollback."""
     rollout = snapshot.record.rollout if snapshot.record is not None else None
-    return rollout.skipped_set.difference(rollout.failed) if rollout is not None else frozenset()
+    if rollout is None:
+        return frozenset()
+    return rollout.skipped_set.difference(rollout.failed) | passed_over(snapshot)
 
 
 @once_for_each
 def upgraded_names(snapshot: Snapshot) -> frozenset[str]:
     """Return the names of the members whose upgrade in this rollout is complete."""
-    return _names_where(snapshot, _is_upgraded) - names_in_turn(snapshot)
+    return _names_where(snapshot, _is_upgraded) - names_in_turn(snapshot) - passed_over(snapshot)
 
 
 def _is_upgraded(record: RolloutRecord, member: Member) -> bool:
@@ -485,7 +514,8 @@ def members_not_back(snapshot: Snapshot) -> list[Member]:
     rollout = snapshot.record.rollout if snapshot.record is not None else None
     if rollout is None or not rollout.takes_all_back:
         return []
-    return groups.by_name(snapshot, _names_where(snapshot, _is_not_back) - names_in_turn(snapshot))
+    down = _names_where(snapshot, _is_not_back) - names_in_turn(snapshot) - passed_over(snapshot)
+    return groups.by_name(snapshot, down)
 
 
 def _is_not_back(record: RolloutRecord, member: Member) -> bool:

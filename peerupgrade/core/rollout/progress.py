@@ -17,6 +17,7 @@ from peerupgrade.core.rollout.members import (
     names_in_turn,
     needs_turn,
     parse_id,
+    passed_over,
     pending_names,
     restored_unprepared,
     rollout_names,
@@ -88,7 +89,7 @@ def rollout_states(snapshot: Snapshot) -> Counter[str] | None:
     record = snapshot.record
     rollout, members = record.rollout, snapshot.members
     waiting, in_turn = pending_names(snapshot), names_in_turn(snapshot) & members.keys()
-    left_out = (rollout.skipped_set & members.keys()) - waiting - in_turn
+    left_out = ((rollout.skipped_set & members.keys()) | passed_over(snapshot)) - waiting - in_turn
     skipped = sum(needs_turn(record, rollout, members[name]) for name in left_out)
     states = Counter(waiting=len(waiting), in_progress=len(in_turn), skipped=skipped)
     return states + Counter(done=len(rollout_names(snapshot)) - states.total())

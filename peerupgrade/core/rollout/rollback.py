@@ -34,6 +34,7 @@ from peerupgrade.core.rollout.members import (
     is_work_of,
     members_not_back,
     names_in_turn,
+    passed_over,
     pending_members,
     pending_names,
     takes_part,
@@ -224,6 +225,8 @@ def rejected_after(snapshot: FormedSnapshot, rollout: Rollout) -> tuple[Version,
     if rollout.kind is RolloutKind.DOWNGRADE and rollout.phase.goes_forward:
         done = (member.turn_progress for member in snapshot.members.values())
         releases += [work.before for work in done if work and is_work_of(rollout, work)]
+        stopped = (snapshot.members[name].installed for name in sorted(passed_over(snapshot)))
+        releases += [release for release in stopped if release > rollout.version]
         # If operators have removed the newer release by hand, no turn names it. The version that
         # the cluster had reached before the downgrade does.
         record, last = snapshot.record, snapshot.record.completion

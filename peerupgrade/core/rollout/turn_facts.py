@@ -425,7 +425,9 @@ class Facts:
         """True if the step starts a process beside the running one, and waits for its health."""
         progress = self.progress
         restarts = progress.step is TurnStep.RESTART and progress.kind.restarts_program
-        has_done_so = not progress.kind.keeps_version and self.has_release
+        # After a restart of the agent, the node reports the new release before that has taken over.
+        is_on_trial = self.prober.is_stopped and not progress.is_restoring
+        has_done_so = not progress.kind.keeps_version and self.has_release and not is_on_trial
         takes_over = self.membership.config.takes_over and not progress.stops_first
         # Such a step has changed nothing for clients yet. If the turn is abandoned, it has to be
         # stopped, or the unwanted release would still take over.

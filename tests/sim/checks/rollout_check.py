@@ -12,6 +12,7 @@ from peerupgrade.core.messages.effects import Operate
 from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import Exclude, ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
@@ -221,9 +222,13 @@ class RolloutCheck:
                     require(f"S32: the task {rollout.task!r} is over, and {name} has not run it")
         if record is None or record.acting is None or rollout.phase is RolloutPhase.ABORTED:
             return
+        # A rollback may end without a member that is away, but it has to say so (R70).
+        listed = record.rollout_end.skipped if record.rollout_end is not None else ()
+        away = {name for name, one in members.items() if one.membership is MembershipState.AWAY}
+        left_out = away.intersection(listed).union(rollout.skipped)
         # If the cluster acts above the target again, the older release can no longer be demanded.
         if rollout.kind is RolloutKind.DOWNGRADE and rollout.version >= record.acting:
-            for name in members.keys() - set(rollout.skipped):
+            for name in members.keys() - left_out:
                 self.coverage.note("S33")
                 require(invariants.has_no_newer_version(rollout, members[name]))
         if rollout.phase is not RolloutPhase.ROLLING_BACK:
@@ -238,7 +243,7 @@ class RolloutCheck:
             is_same_disk = member and member.token == self.changed.get(rollout.id, {}).get(
                 machine.name
             )
-            if member is not None and is_same_disk and machine.name not in rollout.skipped:
+            if member is not None and is_same_disk and machine.name not in left_out:
                 self.coverage.note("S30")
                 readable = not machine.is_corrupt
                 require(invariants.has_good_release(rollout, good, member, is_readable=readable))

@@ -12,7 +12,8 @@ from tests.sim.machines.machine import Machine
 from tests.sim.releases.hosts import CONTAINER, Hosts
 from tests.sim.releases.script import OPERATOR, Script
 
-_DEFAULT_STOP, _LEAVE, _STAY = Stop(True, is_expected_back=True), Stop(True), Stop(False)
+# An agent with a program stays by default. Other nodes, and agents of 0.6.0, leave for now (R70).
+_LEAVE_FOR_NOW, _LEAVE, _STAY = Stop(True, is_expected_back=True), Stop(True), Stop(False)
 _EXPECTED_BACK_S = 300.0  # as the guide promises
 _SOON_S = 30.0
 
@@ -64,10 +65,10 @@ class Fleet(Script):
         """Stop a node gracefully and start it again. No raise may lock it out meanwhile (S58)."""
         programs, others = self.world.programs, set(self._machines) - {machine}
         # A newer host under a new name looks like a replacement, so no raise would wait for this
-        # node (R70). The guide recommends `on_stop = "stay"` for that case.
+        # node (R70). Only a node that stays a member is safe then.
         is_replaced = any(self._joined_with.get(other, 0) > machine.version for other in others)
-        stop = _STAY if is_replaced else self._rng.choice((_DEFAULT_STOP, _DEFAULT_STOP, _STAY))
-        if stop is _DEFAULT_STOP and any(other.version > machine.version for other in others):
+        stop = _STAY if is_replaced else self._rng.choice((_STAY, _LEAVE_FOR_NOW, _STAY))
+        if stop is _LEAVE_FOR_NOW and any(other.version > machine.version for other in others):
             self._coverage.note("S58")
         self._stop(machine, stop)
         self._wait(self._rng.uniform(0.5, down_s))
@@ -86,13 +87,13 @@ class Fleet(Script):
         if fate is LastNode.IS_REPLACED:
             for machine in self._machines:
                 self._join(release)
-                self._remove(machine, _DEFAULT_STOP)
+                self._remove(machine, _LEAVE_FOR_NOW)
         elif fate is LastNode.IS_EPHEMERAL:
             container = self._add(CONTAINER, self._machines[0].version)
             self._reinstall(
                 [machine for machine in self._machines if machine is not container], release
             )
-            self._remove(container, _DEFAULT_STOP)
+            self._remove(container, _LEAVE_FOR_NOW)
         else:
             self._upgrade_without(rng.choice(self._machines), fate, release)
         self._expect(
@@ -108,7 +109,7 @@ class Fleet(Script):
         others = [machine for machine in self._machines if machine is not last]
         before = rng.randint(0, len(others))
         self._reinstall(others[:before], release)
-        self._remove(last, _LEAVE if fate is LastNode.LEAVES else _DEFAULT_STOP)
+        self._remove(last, _LEAVE if fate is LastNode.LEAVES else _LEAVE_FOR_NOW)
         ends_s = world.agenda.now_s + _EXPECTED_BACK_S
         self._reinstall(others[before:], release)
         if fate is LastNode.NEVER_RETURNS:
@@ -125,7 +126,7 @@ class Fleet(Script):
 
     def _reinstall(self, machines: list[Machine], release: int) -> None:
         for machine in machines:
-            self._stop(machine, _DEFAULT_STOP)
+            self._stop(machine, _STAY)
             self._wait(1.0)
             self.world.restart(machine, release)
             self._wait(3.0)

@@ -14,6 +14,8 @@ from __future__ import annotations
 from enum import StrEnum
 from random import Random
 
+from peerupgrade.core.messages.inputs import Stop
+from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.rollout.commands import AbortRollout, SkipNode, StartRollout
 from peerupgrade.core.rollout.rollback_command import StartDowngrade
@@ -48,6 +50,7 @@ class Unattended(Script):
         config = draw_agents(rng, nodes, runs=1, takes_over=1, prepares=prepares)
         super().__init__(Hosts(config, rng, lambda _world, _what: None, tracing=tracing))
         self._coverage, self.world.probed = coverage, draw_probed(rng, prepares)
+        self._stopped = set[str]()
         self._kind: RollbackKind = rng.choice(
             [*RollbackKind, RollbackKind.AUTOMATIC, RollbackKind.ROLLBACK]
         )
@@ -112,6 +115,8 @@ class Unattended(Script):
         world = self.world
         self._wait(self._rng.uniform(0.0, 3.0))
         match self._rng.choice(("death", "reboot", "store", "")):
+            case "death" if self._rng.random() < 0.5:
+                self._shut_down(victim)
             case "death":
                 world.kill(victim)
             case "reboot":
@@ -121,15 +126,32 @@ class Unattended(Script):
             case _:
                 pass
 
+    def _shut_down(self, machine: Machine) -> None:
+        """Stop a host gracefully, and for good. It stays a member, as agents do by default."""
+        world = self.world
+        world.narrate(f"{machine.name} is shut down")
+        world.feed(machine, Stop(leave=False))
+        self._run_until(lambda: machine.node is None, 5.0)
+        world.kill(machine)
+        self._wait(1.0)
+        member, rollout = world.store.state.members.get(machine.name), self._record.rollout
+        is_away = member is not None and member.membership is MembershipState.AWAY
+        if is_away and not (rollout and rollout.turn_of(machine.name)):
+            self._stopped.add(machine.name)
+
     def _is_rolled_back(self) -> bool:
         """True if every living host serves, and has the old release unless it cannot get that."""
         world = self.world
         living = [machine for machine in self._machines if machine.node is not None]
-        if len(living) < len(self._machines) or self._kind is RollbackKind.ABORT_INSTALL:
+        is_one_dead = len(living) + len(self._stopped) < len(self._machines)
+        if is_one_dead or self._kind is RollbackKind.ABORT_INSTALL:
             # A dead host spends the budget, so programs that work are rightly left as they are.
             return all(map(world.programs.serves, living))
         # The late host has never had the old release, and cannot get it without the source.
         stays = [_LATE] if self._source.is_lost else []
         if self._source.is_lost and not world.probed:  # a working host has to prepare (R76)
             stays += [machine.name for machine in living if machine.version == NEW]
+        if self._stopped:  # it holds up no rollback (R70)
+            is_back = all(one.version == OLD or one.name in stays for one in living)
+            return is_back and all(map(world.programs.serves, living))
         return all(map(world.programs.serves, living)) and self._all_serve(OLD, stays)
