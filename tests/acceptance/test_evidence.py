@@ -96,3 +96,15 @@ async def test_a_deploy_by_hand_counts_once_the_program_was_restarted(agents):
         program.close()
         program.enter_context(socket.create_server(address, backlog=4096))
         await host.says("status", "acting 2.0")
+
+
+@pytest.mark.trial
+async def test_a_health_command_holds_a_migration_until_the_operator_vouches(agents):
+    host, settings = Host(agents), {"health_command": "true", "migration_command": "touch migrated"}
+    await host.start_agent(**settings)
+    code, said = await host.typed(UPGRADE)
+    assert (code, "version_url or version_command" in said) == (ExitCode.NOT_SETTLED, True), said
+    assert not {"drained", "migrated"} & {path.name for path in host.home.iterdir()}
+    await host.start_agent(**settings, version_command="cat version")
+    assert (await host.typed("upgrade resume"))[0] == ExitCode.OK
+    await eventually((host.home / "migrated").exists)

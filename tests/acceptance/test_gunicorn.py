@@ -85,17 +85,12 @@ class Host:
         return code, out + err
 
     async def check_screens(self, *, has_version_probe):
-        """Every screen says once that the release is not checked, unless a probe asks for it."""
+        """Every screen knows which release runs."""
         for command in ("status", "why", "doctor", "upgrade status", "upgrade plan 3.0"):
             said = (await self.typed(command))[1]
-            assert says_unchecked(said) != has_version_probe, said
+            assert "not checked" not in said, said
         members = (await self.typed("members"))[1].splitlines()[1]
-        assert members.endswith("asked" if has_version_probe else "not checked")
-
-
-def says_unchecked(said):
-    words = " ".join(said.split())
-    return words.count("which release runs on a") == words.count("version_url or") == 1
+        assert members.endswith("asked" if has_version_probe else "started")
 
 
 @pytest_asyncio.fixture
@@ -115,21 +110,22 @@ async def test_a_version_probe_notices_a_reload_that_loads_nothing(host):
     assert "warning: version_url on a, it has last received version 1.0" in said
 
 
-async def test_without_a_version_probe_no_screen_vouches_for_a_reload(host):
+async def test_without_a_version_probe_a_reload_pauses_the_rollout(host):
     await host.start(RELOAD, has_version_probe=False)
     code, said = await host.typed("upgrade start 2.0 --soak 0s --wait --timeout 2m")
-    assert (code, host.serving()) == (ExitCode.OK, "1.0")
-    assert "All is well, as far as checked" in said
-    assert says_unchecked(said), said
+    assert (code, host.serving(), await host.acting()) == (ExitCode.NOT_SETTLED, "1.0", "1.0")
+    assert "nothing shows that 2.0 runs on a" in " ".join(said.split())
+    code, said = await host.typed("rollback 1.0 --yes --wait --timeout 2m")
+    assert code == ExitCode.OK, said
     await host.check_screens(has_version_probe=False)
 
 
-@pytest.mark.parametrize("has_version_probe", [True, False], ids=["asked", "not checked"])
+@pytest.mark.parametrize("has_version_probe", [True, False], ids=["asked", "started"])
 async def test_a_restart_upgrades_and_rolls_back(host, has_version_probe):
     await host.start(RESTART, has_version_probe=has_version_probe)
     for command, version in (("upgrade start 2.0 --soak 0s", "2.0"), ("rollback 1.0 --yes", "1.0")):
         code, said = await host.typed(f"{command} --wait --timeout 2m")
         assert code == ExitCode.OK, said
         assert (host.serving(), await host.acting()) == (version, version)
-        assert says_unchecked(said) != has_version_probe, said
+        assert "not checked" not in said, said
         await host.check_screens(has_version_probe=has_version_probe)

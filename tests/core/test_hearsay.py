@@ -3,17 +3,21 @@
 import pytest
 
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE
+from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.membership.known_starts import KnownStarts
 from peerupgrade.core.model.evidence import release_evidence
 from peerupgrade.core.model.member import Health, HealthState, LastStart, ProbeAnswer, ProcessReport
+from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.blockers import are_hooks_blocked, is_raise_blocked, raise_blockers
+from peerupgrade.core.rollout.commands import ResumeRollout
 from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import NOW_MS, V, member, next_member, record, snapshot
-from tests.core.rollouts import HEALTHY, brought, rollout, view
+from tests.core.rollouts import HEALTHY, brought, codes, refused, remedy_for, rollout, view
+from tests.support.values import replace
 
-MIGRATES = {"migration": (V("2.0"),)}
+MIGRATES = {"migration": (V("2.0"),), "migration:fill": (V("2.0"),)}
 REDIRECTED = Health(HealthState.HEALTHY, answers=(ProbeAnswer("health_url", "status 301", True),))
 
 
@@ -88,7 +92,7 @@ def test_screens_accept_a_start_that_was_seen(traits, evidence):
         (started("2.0"), MIGRATES, False),
         (ProcessReport(), MIGRATES, False),
         (started(has_port=False), {}, False),
-        (started(has_port=False), {"migration": (V("1.0"),)}, False),
+        (started(has_port=False), dict.fromkeys(MIGRATES, (V("1.0"),)), False),
         (started(has_port=False), MIGRATES, True),
     ],
 )
@@ -135,6 +139,21 @@ LACKING = [
 def decided(shown, now_ms=NOW_MS):
     decision = rollout_decision(shown, now_ms, (), ALL_ALIVE)
     return decision and decision.record.rollout
+
+
+@pytest.mark.parametrize("others", [[member("b")], []], ids=["first", "last"])
+@pytest.mark.parametrize("traits", LACKING)
+def test_a_rollout_waits_for_a_late_restart_and_then_pauses(traits, others):
+    running = rollout(turn_ended_at_ms=NOW_MS, on_unhealthy=OnUnhealthy.ALL)
+    shown = view(brought("a", **traits), *others, rollout=running)
+    assert (decided(shown), next_member(shown, NOW_MS)) == (None, None)
+    assert is_raise_blocked(shown, NOW_MS)
+    paused = decided(shown, next_deadline_ms(shown, NOW_MS, 0))
+    assert (paused.pause.faulty_node, paused.rollback) == ("a", False)
+    shown = replace(shown, record=replace(shown.record, rollout=paused))
+    assert [one for one in codes(shown) if one[0] != "rollout"] == [("release_unproven", "a")]
+    assert "upgrade resume" in remedy_for(shown, "a")
+    assert refused(shown, ResumeRollout("ann")) == "blind"
 
 
 @pytest.mark.parametrize("traits", LACKING)

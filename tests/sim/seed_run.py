@@ -36,6 +36,7 @@ from tests.sim.previous_release_check import PreviousReleaseCheck
 from tests.sim.releases.by_hand import ByHand
 from tests.sim.releases.defaults import Defaults
 from tests.sim.releases.difficult_rollbacks import Awkward
+from tests.sim.releases.reloads import Reloads
 from tests.sim.releases.scenario import ScenarioRun, draw_scenario
 from tests.sim.releases.series import Series
 from tests.sim.releases.team import Team
@@ -128,6 +129,7 @@ _WITHOUT_REPLAY: dict[str, Callable[..., Story]] = {
     "programs": several_programs.draw_story,
     "clock": ClockSteps,
     "hearsay": Hearsay,
+    "reloads": Reloads,
     "team": Team,
     "cut off": CutOff,
     "defaults": Defaults,

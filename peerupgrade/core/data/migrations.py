@@ -25,7 +25,8 @@ from itertools import takewhile
 
 from peerupgrade.core.data.progress import has_command
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.hooks import HookPhase, HookState, Job, command_hook_name
+from peerupgrade.core.model.hook_names import named_hooks
+from peerupgrade.core.model.hooks import BACKLOG_WAIT, HookPhase, HookState, Job, command_hook_name
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.migration_notes import (
     Migration,
@@ -34,7 +35,7 @@ from peerupgrade.core.model.migration_notes import (
     named_migrations,
 )
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.snapshot import Snapshot, is_formed, once_for_each
+from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed, once_for_each
 from peerupgrade.core.model.versions import Version
 
 _PHASE = HookPhase.MIGRATION
@@ -66,6 +67,20 @@ def members_with(snapshot: Snapshot, migration: Migration) -> frozenset[str]:
     if migration.hook.is_command:
         return groups.names_where(snapshot, _has_command)
     return registrations(snapshot).get(migration, frozenset())
+
+
+def runs_migration(snapshot: FormedSnapshot, version: Version) -> bool:
+    """True if a raise to `version` would run a migration that a member has announced."""
+    acting = snapshot.record.acting
+    return version > acting and bool(groups.names_where(snapshot, _migrates, acting, version))
+
+
+def _migrates(acting: Version, version: Version, member: Member) -> bool:
+    return _has_command(member) or any(
+        hook.phase == _PHASE and acting < hook.version <= version
+        for hook in named_hooks(member.steps)
+        if not hook.name.startswith(BACKLOG_WAIT)  # it waits for jobs, and changes no data
+    )
 
 
 def runners(snapshot: Snapshot, migration: Migration) -> frozenset[str]:

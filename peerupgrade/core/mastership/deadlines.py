@@ -26,6 +26,7 @@ from peerupgrade.core.rollout.timing import (
     start_fails_at_ms,
     starts_again_at_ms,
 )
+from peerupgrade.core.rollout.unproven_hosts import evidence_due_at_ms, unproven_hosts
 
 
 def next_deadline_ms(
@@ -54,6 +55,7 @@ def next_deadline_ms(
         moments += [node.expected_until_ms for node in nodes_to_return(snapshot, now_ms)]
         moments += [bakes_until_ms(snapshot), probation_ends_at_ms(record)]
         moments.append(gathers_until_ms(snapshot))
+        moments.append(evidence_due_at_ms(record.rollout) if unproven_hosts(snapshot) else 0)
         if record.rollout.takes_all_back or record.rollout.rolling_back:
             moments.append(settles_at_ms(record.rollout))
         for member, _ in failed_after_upgrade(snapshot):

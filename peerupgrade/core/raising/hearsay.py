@@ -9,14 +9,12 @@ therefore accepted, unless the raise would run a migration, which cannot be take
 
 from __future__ import annotations
 
-from peerupgrade.core.data.progress import hook_versions
+from peerupgrade.core.data.migrations import runs_migration
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.evidence import may_run_earlier_release, sees_only_redirects
-from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.snapshot import FormedSnapshot
-from peerupgrade.core.model.versions import Version
 
 
 def unproven_names(snapshot: FormedSnapshot) -> frozenset[str]:
@@ -45,8 +43,5 @@ def _has_port(member: Member) -> bool:
 
 
 def _has_migration_ahead(snapshot: FormedSnapshot) -> bool:
-    return bool(groups.names_where(snapshot, _migrates_above, snapshot.record.acting))
-
-
-def _migrates_above(acting: Version, member: Member) -> bool:
-    return any(version > acting for version in hook_versions(member, HookPhase.MIGRATION))
+    newest, _ = groups.by_installed(snapshot)[-1]
+    return runs_migration(snapshot, newest)

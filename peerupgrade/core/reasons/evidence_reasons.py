@@ -20,7 +20,7 @@ def unproven_text(member: Member, names: str) -> str:
     start, installed = member.process.last_start, member.installed
     if start is None or sees_only_redirects(member):
         return (
-            f"nothing shows that {installed} works on {names}, because health_url gets only a"
+            f"nothing shows that {installed} works on {names}, because the probes get only a"
             " redirect to another origin"
         )
     why = "a migration is ahead, and no local port is probed"

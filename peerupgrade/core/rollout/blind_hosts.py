@@ -49,7 +49,7 @@ CAUSES = (
         "the program is restarted without a probe or a verify step",
         "set health_url, health_address, health_command or verify_command",
     ),
-    Cause(sees_only_redirects, "health_url gets only a redirect to another origin", AVOID_REDIRECT),
+    Cause(sees_only_redirects, "the probes get only a redirect to another origin", AVOID_REDIRECT),
     Cause(
         _probes_miss,
         "no probe reaches a new release before it takes over the sockets of run_listen",

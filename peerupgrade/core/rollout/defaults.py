@@ -12,15 +12,12 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from peerupgrade.core.data.progress import has_command
+from peerupgrade.core.data.migrations import runs_migration
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.hook_names import named_hooks
-from peerupgrade.core.model.hooks import BACKLOG_WAIT, HookPhase
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Changes, OnUnhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, has_rollout
-from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.decisions import changed
@@ -64,26 +61,12 @@ def _with_due_bake(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
     if not (rollout.may_get_bake and rollout.phase.goes_forward):
         return rollout
     # A migration forbids a rollback, so the release must first show that it keeps running.
-    if not _runs_migration(snapshot, rollout):  # mutant: default bake
+    if not runs_migration(snapshot, rollout.version):  # mutant: default bake
         return rollout
     if groups.names_where(snapshot, _has_chosen_bake):
         return rollout
     strategy = dataclasses.replace(rollout.strategy, bake_ms=MIGRATION_BAKE_MS)
     return replace(rollout, strategy=strategy, may_get_bake=False)
-
-
-def _runs_migration(snapshot: FormedSnapshot, rollout: Rollout) -> bool:
-    """True if the raise that follows the rollout runs a migration that a member has announced."""
-    acting, version = snapshot.record.acting, rollout.version
-    return version > acting and bool(groups.names_where(snapshot, _migrates, acting, version))
-
-
-def _migrates(acting: Version, version: Version, member: Member) -> bool:
-    return has_command(member, HookPhase.MIGRATION) or any(
-        hook.phase == HookPhase.MIGRATION and acting < hook.version <= version
-        for hook in named_hooks(member.steps)
-        if not hook.name.startswith(BACKLOG_WAIT)  # it waits for jobs, and changes no data
-    )
 
 
 def _has_chosen_bake(member: Member) -> bool:

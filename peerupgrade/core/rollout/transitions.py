@@ -70,6 +70,7 @@ from peerupgrade.core.rollout.turns import (
     turn_progress,
     turn_text,
 )
+from peerupgrade.core.rollout.unproven_hosts import pause_for_evidence, unproven_hosts
 from peerupgrade.core.rollout.waits import present_gap
 
 
@@ -119,13 +120,16 @@ def rollout_decision(
             if step is not None:
                 return step
     if not rollout.turns and rollout.phase.goes_forward:
-        paused = _pause_for_review(snapshot, rollout, now_ms)
+        paused = pause_for_evidence(snapshot, now_ms) or _pause_for_review(
+            snapshot, rollout, now_ms
+        )
         if paused is not None:
             return paused
     # An upgraded member that turns out to be down must still be able to pause or undo the rollout.
     suspects = liveness.unreachable if rollout.phase.goes_forward else frozenset()
     is_in_doubt = bool(suspects & upgraded_names(snapshot))  # mutant: R55 end
-    finished = None if rollout.turns or is_in_doubt else end_phase(snapshot, rollout, now_ms)
+    is_open = rollout.turns or is_in_doubt or unproven_hosts(snapshot)
+    finished = None if is_open else end_phase(snapshot, rollout, now_ms)
     if finished is not None:
         return finished
     # A turn is given only with a slot that the store has confirmed as durable. A failover could

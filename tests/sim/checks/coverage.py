@@ -265,6 +265,10 @@ INVARIANTS: Mapping[str, str] = {
         "With default settings and nobody there, a bad release serves in the end, a host stays"
         " down, or a removed release runs again."
     ),
+    "S105 no migration beside old code": (
+        "A migration runs while a restart step has left the old code serving; or a rollback or a"
+        " restart waits for evidence."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # For each rule by which the store refuses a request, the invariant that the rule protects.
