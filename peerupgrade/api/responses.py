@@ -50,7 +50,7 @@ from peerupgrade.core.planning.deployment import Deployment
 from peerupgrade.core.planning.downgrade_plan import DowngradePlan
 from peerupgrade.core.planning.migrations import PlannedConversion
 from peerupgrade.core.planning.plan import Plan
-from peerupgrade.core.planning.risks import monitoring_warnings
+from peerupgrade.core.planning.risks import soak_warnings
 from peerupgrade.core.raising.blockers import has_settled, is_migration_in_doubt, is_switch_pending
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.progress import MemberProgress, RolloutView, outcome, rollout_view
@@ -524,14 +524,13 @@ def _mixed_releases(snapshot: Snapshot | None) -> Iterator[str]:
 
 
 def _warnings(snapshot: Snapshot | None, view: RolloutView | None) -> tuple[str, ...]:
-    """Return warnings about safeguards that the running rollout lacks, such as health probes."""
+    """Return warnings about safeguards that the running rollout lacks, such as a soak time."""
     if snapshot is None or view is None:
         return ()
     if not view.rollout.phase.goes_forward or view.rollout.kind is RolloutKind.PREPARATION:
         return ()
     pending = (part.member for part in view.members if part.state in ("waiting", "in_progress"))
-    version = view.rollout.version if view.rollout.kind.can_be_rolled_back else None
-    return tuple(monitoring_warnings(pending, view.rollout.strategy, version))
+    return soak_warnings(pending, view.rollout.strategy)
 
 
 def _rollout(

@@ -127,5 +127,5 @@ async def test_a_restart_upgrades_and_rolls_back(host, has_version_probe):
         code, said = await host.typed(f"{command} --wait --timeout 2m")
         assert code == ExitCode.OK, said
         assert (host.serving(), await host.acting()) == (version, version)
-        assert "not checked" not in said, said
+        assert "which release" not in said, said
         await host.check_screens(has_version_probe=has_version_probe)

@@ -51,19 +51,14 @@ def test_a_plan_fits_one_screen(run, node, monkeypatch):
     assert pairs(out) == [
         ("upgrade", "1.0 -> 2.0, which supports 1.0 and newer"),
         ("verdict", "go"),
-        ("strategy", "at most 1 node down, soak 10s, pause if an upgraded node becomes"),
-        ("", "unhealthy"),
+        ("strategy", "at most 1 node down, soak 10s, roll back all nodes if an upgraded one"),
+        ("", "becomes unhealthy"),
         ("start", "immediately"),
         ("duration", "1 node upgrade; there is no earlier rollout to estimate them from"),
         ("no zone", "1 of 1 members serve, at most 1 down at the same time"),
         ("zone east", "1 of 1 members serve, at most 0 down at the same time"),
         ("before", "2.0: hooks of n1"),
         ("migration", "2.0: hooks of n1"),
-        ("warning", "no health checks on n2: a 2.0 that crashes there goes unnoticed; set"),
-        ("", "health_url, health_command or run on the node"),
-        ("warning", "no bake time: the acting version rises as soon as the last node has"),
-        ("", "2.0, and what is written after that can make a rollback impossible;"),
-        ("", "--bake 10m delays it"),
     ]
     assert table(out, "BATCH") == [
         ["1", "n2", "1.0", "-", "serving", "-", "-"],

@@ -27,7 +27,6 @@ from peerupgrade.core.planning.expected_blockers import IntermediateVersion
 from peerupgrade.core.planning.migrations import PlannedHooks
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
-from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons import node_reasons
 from peerupgrade.core.reasons.codes import Blocker
@@ -552,23 +551,10 @@ def warned(*members, master="", **strategy):
     return planned(view, strategy=replace(WATCHED, **strategy)).warnings
 
 
-def test_each_missing_safeguard_is_a_warning():
-    members = [member("a", health=HEALTHY), member("b10"), member("b2"), member("c", "2.0")]
-    assert warned(members[0], members[3]) == ()
-    (blind,) = warned(*members)
-    assert "on b2 and b10:" in blind
-    assert [one.partition(":")[0] for one in warned(*members, soak_ms=0, bake_ms=0)] == [
-        "no health checks on b2 and b10",
-        "no soak time",
-    ]
-
-
-def test_a_task_has_no_warning_of_the_raise():
-    members = [member("a"), member("b", health=HEALTHY)]
-    found = monitoring_warnings(members, Strategy(soak_ms=1), None)
-    assert [one.partition(";")[0] for one in found] == [
-        "no health checks on a: a program that crashes there goes unnoticed"
-    ]
+def test_a_missing_soak_time_is_a_warning():
+    members = [member("a", health=HEALTHY), member("b"), member("c", "2.0")]
+    assert warned(*members) == ()
+    assert [one.partition(":")[0] for one in warned(*members, soak_ms=0)] == ["no soak time"]
 
 
 def test_low_capacity_is_a_warning():

@@ -25,7 +25,7 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import ASK_WHY, exclude, in_words, start
-from peerupgrade.core.planning.risks import monitoring_warnings, platform_warnings
+from peerupgrade.core.planning.risks import platform_warnings, soak_warnings
 from peerupgrade.core.raising.downgrade import obstacles
 from peerupgrade.core.raising.obstacles import Obstacle
 from peerupgrade.core.rollout.commands import IN_ROLLBACK
@@ -108,7 +108,7 @@ def plan_downgrade(
     strategy = rollout.strategy
     warnings = platform_warnings(left_alone if order else (), command.version)
     if rollback is None:
-        warnings = (*monitoring_warnings(members, strategy, None), *warnings)
+        warnings = (*soak_warnings(members, strategy), *warnings)
     else:
         strategy = Strategy(**{name: getattr(strategy, name) for name in IN_ROLLBACK})
     if failing := failing_with_older(snapshot, command.version):

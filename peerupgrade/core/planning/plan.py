@@ -35,9 +35,9 @@ from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.planning.risks import (
     condition_warnings,
     install_warnings,
-    monitoring_warnings,
     platform_warnings,
     rejection_warnings,
+    soak_warnings,
 )
 from peerupgrade.core.raising.undisturbed import failed_totals
 from peerupgrade.core.reasons.cluster_reasons import hold
@@ -74,7 +74,7 @@ class Plan(Struct, frozen=True):
         conversions: The conversion to new formats of each non-empty collection of shared data.
         current_blockers: What blocks the upgrade in progress.
         blockers: What would block the planned upgrade, or only delay it.
-        warnings: Warnings about missing safeguards, such as health checks, or too few serving
+        warnings: Warnings about missing safeguards, such as a soak time, or too few serving
             nodes.
         ok: Whether the upgrade would get through without an operator.
         is_rejected: Whether the release was aborted or rolled back before.
@@ -186,7 +186,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
             *condition_warnings(nodes),
             *install_warnings([node.member for node in order], version),
             *capacity.capacity_warnings(nodes, groups, budget),
-            *monitoring_warnings(upgraded, strategy, version),
+            *soak_warnings(upgraded, strategy),
             *platform_warnings(left_alone if order else (), version),
             *rejected,
         ),

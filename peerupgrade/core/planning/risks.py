@@ -14,25 +14,14 @@ from peerupgrade.core.planning.capacity import PlannedNode
 from peerupgrade.core.refusals import ephemeral_text
 
 
-def monitoring_warnings(
-    members: Iterable[Member], strategy: Strategy, version: Version | None
-) -> tuple[str, ...]:
-    """Warn if a planned rollout of `members` lacks health checks or a soak time.
-
-    `version` is None if the acting version will not rise afterwards, as after mere restarts.
-    """
-    upgraded, warnings = list(members), []
-    if blind := [member.id for member in upgraded if member.health is None]:
-        warnings.append(
-            f"no health checks on {names_in_prose(blind)}: a {version or 'program'} that crashes"
-            " there goes unnoticed; set health_url, health_command or run on the node"
-        )
-    if len(upgraded) > 1 and not strategy.soak_ms:
-        warnings.append(
-            "no soak time: the next node is drained as soon as the last one is back; --soak 10s"
-            " leaves time to notice a crash"
-        )
-    return tuple(warnings)
+def soak_warnings(members: Iterable[Member], strategy: Strategy) -> tuple[str, ...]:
+    """Warn if a planned rollout of `members` leaves no time between their turns."""
+    if len(list(members)) <= 1 or strategy.soak_ms:
+        return ()
+    return (
+        "no soak time: the next node is drained as soon as the last one is back; --soak 10s leaves"
+        " time to notice a crash",
+    )
 
 
 def rejection_warnings(record: ClusterRecord | None, version: Version) -> tuple[str, ...]:
