@@ -293,15 +293,18 @@ class Handlers:
 
     @_answers(Contract.release)
     async def _release(self, request: requests.Release) -> status.Released:
-        order = ReleaseHold(request.by, request.reason, owner=request.owner)
+        order = ReleaseHold(
+            request.by, request.reason, owner=request.owner, allows_removed=request.allow_removed
+        )
         before = live_snapshot(await self._view.report()).record
         after = changed(await self._view.submit(order))
         released = tuple(map(status.Hold.of, released_by(order, before) if before else ()))
         text = release_text(request.owner or request.by, len(released))
-        if allowed := join_names(list(map(str, allowed_by(order, before))) if before else ()):
+        if allowed := tuple(map(str, allowed_by(order, before) if before else ())):
             text = f"{text}, and " if released else ""
-            text += f"hosts may start with {allowed} again"
-        return status.Released(**msgspec.structs.asdict(after), released=released, shown_text=text)
+            text += f"hosts may start with {join_names(allowed)} again"
+        fields = msgspec.structs.asdict(after)
+        return status.Released(**fields, released=released, allowed=allowed, shown_text=text)
 
     @_answers(Contract.end_bake)
     async def _end_bake(self, request: requests.RolloutOrder) -> status.ClusterRecord:

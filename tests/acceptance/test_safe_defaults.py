@@ -93,7 +93,7 @@ async def test_a_removed_release_runs_again_only_after_release(host):
     assert await host.exit_code("upgrade start 2.0 --wait") == ExitCode.OK
     assert await host.exit_code("rollback 1.0 --yes --wait") == ExitCode.OK
     await host.deploy_by_hand("2.0")
-    await host.advised("`peerupgrade release` would allow 2.0 again")
+    await host.advised("`peerupgrade release --node a` would allow 2.0 again")
     assert host.noted("ran") == ["1.0", "2.0", "1.0", "1.0"]
     assert "hosts may start with 2.0 again" in await host.agents.shown("a", "release")
     await host.deploy_by_hand("2.0")

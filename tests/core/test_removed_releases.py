@@ -75,15 +75,17 @@ def test_the_version_does_not_rise_while_a_host_goes_back(members, held):
 
 
 @pytest.mark.parametrize(
-    ("holds", "is_allowed"),
+    ("holds", "asks", "is_allowed"),
     [
-        ([], True),
-        ([abort_hold(NEW, "ann", 1)], True),
-        ([ordered_hold("ann", "a deploy", 1)], False),
-        ([abort_hold(NEW, "bob", 1)], False),
+        ([], True, True),
+        ([], False, False),
+        ([abort_hold(NEW, "ann", 1)], False, True),
+        ([ordered_hold("ann", "a deploy", 1)], True, False),
+        ([abort_hold(NEW, "bob", 1)], True, False),
     ],
 )
-def test_release_allows_it_again_unless_it_means_a_hold(holds, is_allowed):
-    request = change_holds(snapshot(with_holds(ROLLED_BACK, holds)), ReleaseHold("ann", ""))
+def test_release_allows_it_again_unless_it_means_a_hold(holds, asks, is_allowed):
+    order = ReleaseHold("ann", allows_removed=asks)
+    request = change_holds(snapshot(with_holds(ROLLED_BACK, holds)), order)
     after = replace(ROLLED_BACK, rollout_end=request.rollout_end) if request else ROLLED_BACK
     assert removed_releases(after) == (() if is_allowed else (NEW,))

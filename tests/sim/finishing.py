@@ -80,6 +80,7 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
     complete = record is not None and record.data == record.acting
     may_upgrade = is_too_old or (complete and not returning)
     if machine.version < newest and may_upgrade and (node is None or at_acting):
+        world.allow_removed()
         world.restart(machine, machine.version + 1)
     elif node is None:
         world.start(machine)

@@ -19,12 +19,13 @@ from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.replies import Done, Failed, Reply
-from peerupgrade.core.messages.requests import MoveDocuments, Request
+from peerupgrade.core.messages.requests import MoveDocuments, ReleaseHold, Request
 from peerupgrade.core.model.checks import Sample
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import HookState, Job
 from peerupgrade.core.model.receipts import Receipt
 from peerupgrade.core.node import MastershipConfig, NodeCore
+from peerupgrade.core.raising.hold_orders import allowed_by, change_holds
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.errors import RefusedError, UnknownMemberError
 from tests.sim.checks.partial_evaluation import evaluate_anyway
@@ -311,6 +312,16 @@ class World(Kernel):
         except (RefusedError, UnknownMemberError):
             return False
         return isinstance(self.execute(request, "operator"), Done)
+
+    def allow_removed(self) -> None:
+        """Run `peerupgrade release`, as one must before deploying a removed release by hand."""
+        if self.store.up and self.store.verified_record is not None:
+            order = ReleaseHold("operator", allows_removed=True)
+            seen = self.snapshot()
+            if allowed_by(order, self.store.verified_record) and (
+                request := change_holds(seen, order)
+            ):
+                self.execute(request, "operator")
 
     def end_faults(self) -> None:
         """Stop injecting faults, and repair lasting ones such as full disks and cut connections.

@@ -55,6 +55,7 @@ def test_the_advised_rollback_lets_every_host_serve_and_holds_no_later_upgrade(p
     cluster.run(10.0)
     assert cluster.serving == dict.fromkeys("abc", "1.0")
     assert not Operator(cluster).why().blockers
+    cluster.allow_removed()
     deploy(cluster, "abc", NEW)
     assert cluster.serving == dict.fromkeys("abc", "1.1")
 

@@ -71,7 +71,7 @@ def test_the_only_working_host_is_not_taken_down_for_a_release_that_it_lacks():
     story._wait(200.0)
     assert story.programs.serves(late)
     assert story._record.rollout.pause is not None
-    assert story.world.restarts <= 6
+    assert story.world.restarts <= 9  # the failed host tries again, after growing pauses
 
 
 @pytest.mark.parametrize("retries", [0, 2])

@@ -10,6 +10,7 @@ from peerupgrade.core.messages.replies import Done, Refused, Stale, Written
 from peerupgrade.core.messages.requests import Commit, Delete, Put, ReleaseHold, Write
 from peerupgrade.core.model.record import Downgrade
 from peerupgrade.core.raising.downgrade import RequestDowngrade, lower_acting, request_downgrade
+from peerupgrade.core.raising.hold_orders import change_holds
 from peerupgrade.core.rollout.commands import apply_command
 from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.errors import RefusedError
@@ -262,6 +263,9 @@ def test_the_older_version_is_rolled_out():
     scene.all_operate("1.0")
     assert {str(one.installed) for one in scene.members.values()} == {"1.0"}
     assert (scene.record.rollout, scene.record.hold, scene.awaited()) == (None, None, [])
+    store = scene.cluster.store
+    seen = snapshot(store.state, scene.cluster.store_now_ms, store.identity)
+    scene.operate(change_holds(seen, ReleaseHold("ann", allows_removed=True)))
     for name in "abc":
         scene.upgrade(name, "2.0")
         scene.run(5.0)

@@ -140,6 +140,7 @@ def test_a_rollback_turns_a_node_around_that_undoes_its_way_to_a_rejected_releas
     story = Story(takes_over=True)
     story.start(flaw=Flaw.FAILS_VERIFY, on_unhealthy=ALL)
     assert story.until(lambda: story.record.rollout is None)
+    story.world.allow_removed()
     story.add(LATE, NEW)
     story.wait(10.0)
     story.start(FIXED, Flaw.EXITS_AT_ONCE)
@@ -280,18 +281,17 @@ def test_nor_if_it_had_failed_there(flaw):
     assert story.ran(INSTALL, NEW) == ["n0"]
 
 
-def test_a_rollback_after_a_complete_upgrade_restores_it_too():
+def test_after_an_ordered_rollback_only_the_operator_restores_it():
     story = Story(Habit.MIGRATES, nodes=1)
     story.upgrade()
     story.order(StartDowngrade(story.world.versions[OLD], OPERATOR))
     assert story.until(lambda: story.ran(INSTALL, OLD))
-    assert story.until(lambda: story.serve(NEW))
-    story.wait(60.0)
-    assert story.serve(NEW)
-    assert story.why()["rollout_paused", ""].remedy == (
-        "to stay on 2.0: peerupgrade upgrade abort; or, if the older release can still work (check"
-        " for migrations first): peerupgrade upgrade resume"
-    )
+    assert not story.until(lambda: story.serve(NEW), 300.0)
+    remedies = " ".join(blocker.remedy for blocker in story.why().values())
+    assert "if the older release can no longer work: peerupgrade upgrade abort" in remedies
+    story.order(AbortRollout(OPERATOR))
+    story.start()
+    assert story.ends_with(NEW, 60.0)
 
 
 def test_the_release_that_last_worked_is_named_after_the_rollback_was_ended():

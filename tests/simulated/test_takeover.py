@@ -86,7 +86,7 @@ def test_an_undo_that_fails_is_retried():
 
 def test_an_undo_that_fails_can_be_given_up():
     scene = undo_fails()
-    scene.steer(SkipNode("b", "ann", now=True))
+    scene.steer(SkipNode("b", "ann", as_is=True))
     scene.run(10.0)
     assert scene.rollout is None
     assert (serves(scene), on_disk(scene)) == ("1.0", "2.0")

@@ -110,9 +110,11 @@ class Release(Author, frozen=True, kw_only=True):
 
     Attributes:
         owner: Whose holds end. By default, those of `by` do. The holds of others always stay.
+        allow_removed: If there is no hold, let hosts start with releases that were rolled back.
     """
 
     owner: Text = ""
+    allow_removed: bool = False
 
 
 class SetHold(Request, frozen=True, kw_only=True):

@@ -279,10 +279,12 @@ class Released(ClusterRecord, frozen=True, kw_only=True):
 
     Attributes:
         released: The holds that the request has ended; empty if their owner had none.
+        allowed: The releases that were rolled back, and with which hosts may now start again.
         shown_text: The result in the words of the command line and the live page.
     """
 
     released: tuple[Hold, ...] = ()
+    allowed: tuple[str, ...] = ()
     shown_text: str = ""
 
 

@@ -78,6 +78,9 @@ async def release(
     The command ends every hold that you have caused, and names those that remain. The holds of
     others end only with --owner.
 
+    If there is no hold, and you give no --by, it lets hosts start again with a release that was
+    rolled back. Until then, they replace it by the last good one.
+
     The exit code is 5 if nothing was released although a hold remains. With --by it is 0 then, too,
     so that a script can always end with this command.
 
@@ -90,14 +93,17 @@ async def release(
     if before.assessment is None:  # without an owner, 0.6.0 may end the holds of everybody
         signed = (one.by for one in before.holds if one.by.startswith(f"{caller} ("))
         owner = owner or next(signed, caller)  # a node appends the name of the token
+    allows = by is None and not owner
     try:
-        cluster: ClusterRecord = await client.release(by=caller, reason=reason, owner=owner)
+        answer = await client.release(by=caller, reason=reason, owner=owner, allow_removed=allows)
+        cluster: ClusterRecord = answer
+        told = answer.shown_text if answer.allowed else ""
     except RefusedError as refusal:
         if refusal.rule != Rule.NO_HOLD:  # which is how 0.6.0 says that nothing was released
             raise
-        cluster = await client.cluster()
+        cluster, told = await client.cluster(), ""
     released = [one for one in before.holds if one not in cluster.holds]
-    target.print_outcome(client, release_text(owner or caller, len(released)))
+    target.print_outcome(client, told or release_text(owner or caller, len(released)))
     _print_ended(released, cluster)
     _print_remaining(target, cluster.holds)
     is_still_held = bool(cluster.holds) and not released

@@ -29,7 +29,7 @@ from peerupgrade.core.model.service import (
 )
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, has_rollout
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import ROLL_BACK, ROLL_OUT_FIX, Act, If, Way, wait
+from peerupgrade.core.model.ways import ROLL_BACK, ROLL_OUT_FIX, Act, If, Way, run, wait
 from peerupgrade.core.raising.blockers import highest_installed
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.budget import rollout_budget
@@ -131,12 +131,23 @@ def _with_remedy_to_stop(
             ways = (*ways, stop.only(If.BOTH_BROKEN)) if ROLL_BACK in ways else ways
         elif not has_more:
             ways = tuple(way.to("end the rollback") if way in goes_on else way for way in ways)
+            if blocker.subject in failed:
+                ways += _return_to_newer(snapshot.members[blocker.subject], stop)
         elif goes_on or blocker.subject in failed:
             kept = (way for way in ways if way.act != Act.ABORT and way not in goes_on)
             ways = (*kept, stop, *(way.only(If.OLDER_WORKS) for way in goes_on))
         return replace(blocker, ways=ways)
 
     return map(with_choice, blockers)
+
+
+def _return_to_newer(member: Member, stop: Way) -> tuple[Way, ...]:
+    """Return the remedy that gives a member its newer release again, if that had worked there."""
+    progress = member.turn_progress
+    if progress is None or not progress.may_return:
+        return ()
+    again = run(advised.RollOut(progress.before))
+    return (replace(stop, purpose="").before(wait("wait until the rollback has ended"), again),)
 
 
 def _is_troubled(member: Member) -> bool:

@@ -205,13 +205,14 @@ class ReleaseHold(Struct, frozen=True):
     """End holds or, with `kind` "pause", a pause of the conversion.
 
     The store ends all holds. So a node turns this into `SetHolds`, which ends only those of
-    `owner`, by default of `by`.
+    `owner`, by default of `by`. `allows_removed` is explained in `raising/hold_orders.py`.
     """
 
     by: str
     reason: str = ""
     kind: str = "hold"
     owner: str = ""
+    allows_removed: bool = False
 
 
 class SetHolds(Struct, frozen=True):

@@ -4,9 +4,9 @@ Theory of operation: nobody's order may undo another's by accident. Several peop
 `root@web1`, so a hold replaces only one with the same owner and the same reason. `release` ends
 only the holds of one owner, who is the caller unless the order names another.
 
-`release` also lets hosts start again with a release that a rollback has removed (R100). It does so
-only if no hold remains, and none had been ordered, because a pipeline that ends its own hold after
-a rollback does not mean that.
+`release` also lets hosts start again with a release that a rollback has removed (R100). A pipeline
+that ends its own hold after a rollback does not mean that, and may repeat its command. So no hold
+may remain, and the order must either end the hold of an abort or a downgrade, or ask for it.
 """
 
 from __future__ import annotations
@@ -60,6 +60,7 @@ def allowed_by(order: ReleaseHold, record: ClusterRecord) -> tuple[Version, ...]
     """Return the removed releases with which an order lets hosts start again."""
     ended = released_by(order, record)
     is_meant = all(one in ended and one.cause is not HoldCause.ORDER for one in holds_of(record))
+    is_meant &= bool(ended) or order.allows_removed
     return removed_releases(record) if is_meant else ()  # mutant: R100 release
 
 

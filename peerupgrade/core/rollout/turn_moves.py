@@ -101,7 +101,9 @@ def catch_up(facts: Facts) -> TurnProgress:
     is_partial = last is not None and last.partly_installed
     turn = f"{CATCH_UP_TURN}{record.revision}"
     first = TurnProgress(turn, release, facts.installed, partly_installed=is_partial)
-    return _preparing(facts, replace(first, restores=facts.has_removed_release))
+    # The removed release can be deployed again before the record changes, so the id may be in use.
+    attempt = last.attempt + 1 if last is not None and last.turn == turn else 1
+    return _preparing(facts, replace(first, attempt=attempt, restores=facts.has_removed_release))
 
 
 def follow_order(facts: Facts) -> TurnProgress:

@@ -358,7 +358,10 @@ class Operator:
         elif isinstance(way.command, advised.Hold):
             self.change_holds(requests.SetHold(self.name, way.command.reason))
         elif isinstance(way.command, advised.Release):
-            self.change_holds(requests.ReleaseHold(self.name, owner=way.command.owner))
+            owner = way.command.owner
+            self.change_holds(
+                requests.ReleaseHold(self.name, owner=owner, allows_removed=not owner)
+            )
         elif way.act == Act.RESIGN:
             for machine in self._machines(way):
                 world.feed(machine, inputs.Resign())

@@ -117,6 +117,7 @@ class FormatStory:
         release = self.world.releases[newer]
         stored = self.world.formats()
         fits = all(format_ in release.formats.get(name, (format_,)) for name, format_ in stored)
+        self.world.allow_removed()
         self.deploy(newer)
         if not fits:
             self._coverage.note("S71")
@@ -209,6 +210,7 @@ class FormatStory:
 
     def join(self, name: str, release: int) -> Machine:
         """Start a node on a new machine."""
+        self.world.allow_removed()
         self.world.machines[name] = machine = Machine(name, release, True, name)
         self.world.start(machine)
         return machine

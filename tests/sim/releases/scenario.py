@@ -119,7 +119,8 @@ class ScenarioRun(Script):
             self._answer_pause()
         elif self._record.rollout_end is not None and self._record.rollout_end.rollback:
             self._clients.coverage.note("S49")
-            require("S49: a working release is rolled back" if scenario.flaw.is_harmless else None)
+            works = scenario.flaw.is_harmless and scenario.flaw is not Flaw.INSTALL_FAILS
+            require("S49: a working release is rolled back" if works else None)
             self._expect(lambda: self._all_serve(OLD), "the previous release does not serve")
         elif scenario.flaw.is_harmless:
             self._expect(lambda: self._clients.has_wait_succeeded, "--wait does not end")
@@ -135,8 +136,8 @@ class ScenarioRun(Script):
         # that was interrupted twice is not repeated again.
         rebooted = scenario.mishap is Mishap.REBOOT
         is_unclear = rebooted and scenario.flaw in (Flaw.BREAKS_OLD, Flaw.PARTLY_INSTALLED)
-        needs_operator = scenario.flaw is Flaw.INSTALL_FAILS or is_unclear
-        if (should_roll_back or scenario.flaw.is_harmless) and not needs_operator:
+        gets_through = scenario.flaw.is_harmless and scenario.flaw is not Flaw.INSTALL_FAILS
+        if (should_roll_back or gets_through) and not is_unclear:
             require(f"S49: the rollout needs an operator: {rollout.pause and rollout.pause.reason}")
         release = OLD
         if scenario.goes_on or is_too_late:

@@ -77,7 +77,9 @@ class Unattended(Script):
         # A downgrade needs a finished upgrade. Otherwise a long bake time keeps a rollback
         # possible.
         bake_ms = 0 if self._kind is RollbackKind.DOWNGRADE else 600_000
-        strategy = Strategy(bake_ms=bake_ms, on_unhealthy=OnUnhealthy.ALL)
+        pauses = self._kind is RollbackKind.ABORT_INSTALL
+        reaction = OnUnhealthy.PAUSE if pauses else OnUnhealthy.ALL
+        strategy = Strategy(bake_ms=bake_ms, on_unhealthy=reaction)
         self._order(StartRollout(world.versions[NEW], OPERATOR, "", strategy))
         self._run_until(lambda: bool(world.programs.drained))
         world.source = self._source
