@@ -176,7 +176,9 @@ class Struck:
             if step == self.strike.step:
                 other = f"[ $PEERUPGRADE_VERSION != {self.strike.version} ]"
                 work = self._with_wait(name, work, other)
-            found[f"{step}_command"] = f"sh -c '{work}'"
+            # An agent with a program also drains and undrains it when it stops and starts.
+            in_turn = '[ "$PEERUPGRADE_TASK" != restart ] || exit 0'
+            found[f"{step}_command"] = f"sh -c '{in_turn}; {work}'"
         self.told.touch()
         if self.checks:
             found["config"] = self._check(name)

@@ -158,7 +158,7 @@ cd "$(dirname "$0")"
 case $PEERUPGRADE_STEP in
 drain) touch drained ;;
 install) touch installing; until [ -e go ]; do sleep 0.1; done; echo 2.0 > a.version ;;
-undrain) rm drained ;;
+undrain) rm -f drained ;;
 esac
 """
 
