@@ -36,7 +36,6 @@ from peerupgrade.cli.options.target import without_credentials
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.cli.waiting import Wait
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.reasons.rollout_reasons import blind
 from peerupgrade.errors import ConfigError, NotFoundError, RefusedError, UnavailableError
 
 _PATIENCE_S = 30.0  # a node that has just been restarted can block a cluster for a moment
@@ -106,7 +105,7 @@ async def _check_clusters(fleet: Fleet, version: str) -> None:
 async def _check_not_blind(cluster: FleetCluster, version: str) -> None:
     plan = await cluster.ask(lambda client: client.plan_upgrade(version=version, sample=1))
     for blocker in plan.blockers:
-        if blocker.code == blind.code:
+        if blocker.code == Rule.BLIND:  # the blocker has the name of the refusal
             message = f"nothing was changed, because in {cluster.name}, {blocker.evidence}"
             raise RefusedError(message, rule=Rule.BLIND, hint=blocker.remedy)
 
