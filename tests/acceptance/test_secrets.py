@@ -167,7 +167,7 @@ async def stored(url):
     ("settings", "fails"),
     [
         ({}, "label_commands.load"),
-        (WELL, "install_command"),
+        (WELL | {"undrain_command": "true"}, "install_command"),
         (UNWELL, "health_command"),
         (RETURNS, "undrain_command"),
     ],
@@ -190,7 +190,7 @@ async def test_no_secret_of_any_setting_is_shown(
     agents.settings["LOCK_SERVERS"] = " ".join(server.url for server in lock_servers)
     settings = {key: text.replace("{directory}", str(tmp_path)) for key, text in settings.items()}
     await agents.form("a", "b", config=str(config), **settings)
-    shown = {"start": await agents.ask("a", "upgrade", "start", "2.0")}
+    shown = {"start": await agents.ask("a", "upgrade", "start", "2.0", "--on-unhealthy", "pause")}
 
     async def failed():
         why = (await agents.ask("a", "why"))[1]["blockers"]
