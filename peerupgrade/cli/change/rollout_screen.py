@@ -126,10 +126,10 @@ def _pairs(upgrade: Upgrade) -> Iterator[tuple[str, str]]:
         yield from _rollout_lines(upgrade, rollout)
     for ended in filter(None, (upgrade.last_rollout, upgrade.last_task)):
         skipped = f", without {plain(join_names(ended.skipped))}" if ended.skipped else ""
-        cause = f" because {plain(ended.cause)}" if ended.cause else ""
+        cause = f", because {plain(ended.cause)}" if ended.cause else ""
         what = ended.task if ended.turn_kind.keeps_version else ended.version
-        how = f"{plain(what)} {plain(ended.outcome)}{cause}{skipped}"
-        yield "last", f"{how} at {moment(ended.ended_at)}, took {span(ended.duration_s)}"
+        how = f"{plain(what)} {plain(ended.outcome)}{skipped}"
+        yield "last", f"{how} at {moment(ended.ended_at)}, took {span(ended.duration_s)}{cause}"
     latest = rollout or upgrade.last_rollout
     if latest is not None and latest.unprepared:
         names = plain(names_in_prose(latest.unprepared, NAMES_IN_HISTORY_MAX))
