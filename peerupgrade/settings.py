@@ -237,8 +237,8 @@ class Settings:
             MEMBERSHIP,
             "Seconds for which all members must have a newer release, and be healthy, before the"
             " acting version rises. The longest time of any member applies.",
-            default=f"{_EPHEMERAL_BAKE_S:.0f} for an ephemeral node, and 0 for an observer or"
-            " any other node",
+            default=f"{_EPHEMERAL_BAKE_S:.0f} for an ephemeral node, and otherwise 0; a rollout"
+            " with a migration then waits for a minute",
         ),
     ] = None
     guard_max_s: Annotated[

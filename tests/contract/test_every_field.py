@@ -61,6 +61,7 @@ pytestmark = [
 NOT_VARIED = {
     "FindSeeds.draw": "a server draws for itself",
     "ReleaseHold.owner": "the node reads it when it makes a SetHolds, and no script does",
+    "ReleaseHold.allows_removed": "the node reads it when it makes a SetHolds, and no script does",
     "Commit.partitions": "the adapter of the partitions reads it, and no script does",
     "Commit.clock_step_ms": "only a step of the clock shows it; see test_clock_steps.py",
     "Commit.raise_ahead": "only acknowledgements show it; see test_raise_ahead.py",
