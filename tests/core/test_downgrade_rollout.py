@@ -73,7 +73,7 @@ def test_everything_that_forbids_it_is_listed():
 def test_a_plan_has_the_order_of_the_rollout():
     plan = plan_downgrade(view(master="a"), BACK)
     assert (plan.obstacles, plan.order) == ((), ("b", "a"))
-    assert "health checks" in plan.warnings[0]
+    assert plan.warnings == ()
 
 
 @pytest.mark.parametrize(
