@@ -93,6 +93,8 @@ STRIKES = (
     )
     + tuple(Strike(victims, PROBATION, "in", "there") for victims in VICTIMS)
 )
+# A program that is killed would otherwise count as a bad release, and be rolled back.
+_START = ("upgrade", "start", "2.0", "--on-unhealthy", "pause")
 _SAMPLES = 2
 _PROBATION = "5s"
 _CHECKS = """
@@ -128,13 +130,13 @@ class Struck:
     async def run(self):
         await self._form()
         if self.strike.step == PROBATION:
-            await self._asks("upgrade", "start", "2.0", "--probation", _PROBATION)
+            await self._asks(*_START, "--probation", _PROBATION)
             await eventually(self._is_on_probation, _WITHIN_S)
             self.within.write_text(_NAMES[1])
         elif self.strike.way == "there":
-            await self._asks("upgrade", "start", "2.0")
+            await self._asks(*_START)
         else:
-            await self._asks("upgrade", "start", "2.0", "--bake", "1h")
+            await self._asks(*_START, "--bake", "1h")
             await eventually(self._all_have_it, _WITHIN_S)
             await self._asks("upgrade", "abort", "--rollback")
         await eventually(lambda: asyncio.to_thread(self.within.exists), _WITHIN_S)
