@@ -233,7 +233,7 @@ class Agent:
         self._is_restart_certain = is_restart_certain(steps, own.restart_command)
         self._restarts_unverified = bool(own.run or restarts) and "verify" not in turn_steps
         self._ports = ProbedPorts(own)
-        self._starts: ProgramStarts | None = None  # None if no evidence is needed (R105)
+        self._starts: ProgramStarts | None = None  # None if no evidence is needed (R101)
         is_replaced = settings.ephemeral or REPLACE in turn_steps
         if (restarts or self._ports) and not (own.run or running_version(own) or is_replaced):
             file = state_directory(settings) / "starts"

@@ -22,6 +22,8 @@ from tests.support.waiting import eventually
 COMMAND = (sys.executable, "-P", "-m", "peerupgrade")  # -P: found by PYTHONPATH alone
 _LOOK_AGAIN_S = 0.2
 
+PAUSES = ("--on-unhealthy", "pause")  # for a test that acts on a failed release itself
+
 
 class Agents:
     """The agents of one cluster, each with its installed version in a file.

@@ -3,6 +3,7 @@
 import pytest
 
 from peerupgrade.errors import ExitCode
+from tests.acceptance.agents import PAUSES
 
 pytestmark = pytest.mark.asyncio
 
@@ -44,7 +45,7 @@ async def test_an_upgrade_goes_on_while_the_numbers_are_good(agents):
 
 
 async def test_worse_numbers_than_those_of_other_nodes_pause_the_rollout(agents):
-    code, answer, _ = await upgrade(agents, errors=0.5)
+    code, answer, _ = await upgrade(agents, 0.5, *PAUSES)
     assert code == ExitCode.NOT_SETTLED
     problem = "errors is 0.5, more than 3 times the 0.01 of other nodes"
     assert problem in answer["rollout"]["pause"]["reason"]
@@ -56,5 +57,5 @@ async def test_worse_numbers_than_those_of_other_nodes_pause_the_rollout(agents)
 
 @pytest.mark.trial
 async def test_worse_numbers_can_bring_the_old_release_back(agents):
-    await upgrade(agents, 0.5, "--on-unhealthy", "all")
+    await upgrade(agents, 0.5)
     assert await installed(agents) == ["1.0"] * 3

@@ -1,4 +1,4 @@
-"""Real agents beside a real server refuse or stop an upgrade that nothing could judge (R105)."""
+"""Real agents beside a real server refuse or stop an upgrade that nothing could judge (R101)."""
 
 import asyncio
 import signal

@@ -9,6 +9,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find
 from peerupgrade.cli import main
 from peerupgrade.errors import ExitCode
+from tests.acceptance.agents import PAUSES
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio
@@ -80,7 +81,7 @@ async def test_clusters_are_upgraded_one_after_the_other(agents, fleet):
 async def test_the_fleet_stops_at_the_first_failure_and_goes_on_later(agents, fleet):
     allowed = agents.directory / "allowed"
     await begin(agents, installs=f"test -e {allowed}")
-    code, _, told = await fleet("start", "2.0")
+    code, _, told = await fleet("start", "2.0", *PAUSES)
     assert code == ExitCode.REFUSED
     assert "east needs an operator: " in told
     assert "install failed" in told

@@ -42,7 +42,8 @@ async def act(page, button, **fields):
     """Do something as an operator does: press a button, give reasons, confirm."""
     await page.click(f"button:has-text('{button}')")
     for name, value in {"by": "ann", "reason": "release day", **fields}.items():
-        await page.fill(f"dialog [name='{name}']", value)
+        field = page.locator(f"dialog [name='{name}']")
+        await (field.check() if value is True else field.fill(value))
     await page.click("dialog button.main")
     await page.wait_for_selector("dialog[open]", state="detached")
 
@@ -67,7 +68,7 @@ async def test_an_upgrade_is_run_understood_and_finished_on_the_page(agents, sto
     (asked,) = [one for one in find() if one.name == "n1"]
     await page.goto(f"{asked.url}/ui#token={asked.token}")
 
-    how = {"strategy.budget": "2", "strategy.soak_s": "0"}
+    how = {"strategy.budget": "2", "strategy.soak_s": "0", "strategy.on_unhealthy": True}
     await act(page, "Start a rollout", version="2.0", **how)
     await page.click("nav >> text=Rollout")
     await page.wait_for_selector("#banner.urgent:has-text('n2') >> text=no space left")

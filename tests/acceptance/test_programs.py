@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from peerupgrade.errors import ExitCode
-from tests.acceptance.agents import eventually
+from tests.acceptance.agents import PAUSES, eventually
 from tests.support.ports import free_port
 from tests.support.system import all_processes
 
@@ -69,7 +69,7 @@ async def blocker(agents, asked, code):
 
 async def test_a_release_that_dies_is_installed_on_one_node_only(agents):
     await form(agents, "a", "b", "c", failing="2.0", seconds=0.6, healthy_after_s="2")
-    code, answer, _ = await agents.ask("a", "upgrade", "start", "2.0", "--wait")
+    code, answer, _ = await agents.ask("a", "upgrade", "start", "2.0", *PAUSES, "--wait")
     assert code == ExitCode.NOT_SETTLED
     (failed,) = [one for one in answer["blockers"] if one["code"] == "step_failed"]
     assert "exited with status 1" in failed["evidence"]
@@ -236,7 +236,8 @@ async def test_a_rollback_brings_back_what_was_there_whatever_it_shows(agents, p
     agents.signal("b", signal.SIGTERM)
     start_b()
     await agents.formed("a", "b")
-    code, answer, _ = await agents.ask("a", "upgrade", "start", "2.0", "--soak", "0s", "--wait")
+    start = ("upgrade", "start", "2.0", "--soak", "0s", *PAUSES, "--wait")
+    code, answer, _ = await agents.ask("a", *start)
     assert code == ExitCode.NOT_SETTLED
     assert "step_failed" in {one["code"] for one in answer["blockers"]}
     if then == "abort":

@@ -7,7 +7,7 @@ import pytest
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find
 from peerupgrade.errors import ExitCode
-from tests.acceptance.agents import eventually
+from tests.acceptance.agents import PAUSES, eventually
 from tests.acceptance.strikes import STEPS, STRIKES, struck
 from tests.support.waiting import until
 
@@ -270,7 +270,7 @@ async def test_a_preparation_that_is_no_longer_needed_says_why_it_stopped(agents
 async def test_an_operator_retries_or_skips_a_failed_step(agents):
     broken = {"verify_command": "sh -c 'echo no answer on port 8000; exit 7'"}
     await form(agents, "a", "b", "c", b=broken)
-    code, answer, _ = await agents.ask("c", "upgrade", "start", "2.0", "--wait")
+    code, answer, _ = await agents.ask("c", "upgrade", "start", "2.0", *PAUSES, "--wait")
     assert code == ExitCode.NOT_SETTLED
     (failed,) = [one for one in answer["blockers"] if one["code"] == "step_failed"]
     assert failed["subject"] == "b"
@@ -417,7 +417,7 @@ async def test_output_of_commands_is_logged_without_secrets(agents, store):
 async def test_a_drained_node_returns_to_the_version_of_the_others(agents):
     late = {"labels": "upgrade=last"}
     await form(agents, "a", "b", "c", a=late, b=healthy_with(agents, "b", "1.0"), c=late)
-    code, _, said = await agents.ask("a", "upgrade", "start", "2.0", "--wait")
+    code, _, said = await agents.ask("a", "upgrade", "start", "2.0", *PAUSES, "--wait")
     assert code == ExitCode.NOT_SETTLED, said
     await agents.ask("a", "upgrade", "abort", "--wait")
     b = (await agents.members("a"))["b"]

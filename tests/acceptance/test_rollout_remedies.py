@@ -10,6 +10,7 @@ from peerupgrade.core.model.member import HealthState
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
 from peerupgrade.errors import ExitCode
 from peerupgrade.runtime.node import internals_of
+from tests.acceptance.agents import PAUSES
 from tests.acceptance.walk import walks
 
 pytestmark = pytest.mark.asyncio
@@ -97,7 +98,7 @@ async def test_a_lease_that_ends_during_a_turn(walk, gone):
 
 @walks("rollout")
 async def test_an_aborted_rollout(walk):
-    await rolls(walk, b=Turns("install", OSError("no disk")))
+    await rolls(walk, b=Turns("drain", OSError("no balancer")))
     await walk.blocked("step_failed", "b")
     await walk.obey("rollout", command="upgrade abort")
 
@@ -106,7 +107,7 @@ async def test_an_aborted_rollout(walk):
 @pytest.mark.parametrize("command", ["upgrade abort", "upgrade skip b"])
 async def test_a_node_that_has_failed_its_verify_step_stays_named(walk, command):
     program = Turns("verify", OSError("no orders"))
-    await rolls(walk, "--soak", "0s", b=program)
+    await rolls(walk, "--soak", "0s", *PAUSES, b=program)
     await walk.blocked("step_failed", "b")
     await walk.command(*command.split())
     await walk.freed("rollout")

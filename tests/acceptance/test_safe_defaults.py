@@ -95,7 +95,7 @@ async def test_a_removed_release_runs_again_only_after_release(host):
     await host.deploy_by_hand("2.0")
     await host.advised("`peerupgrade release --node a` would allow 2.0 again")
     assert host.noted("ran") == ["1.0", "2.0", "1.0", "1.0"]
-    assert "hosts may start with 2.0 again" in await host.agents.shown("a", "release")
+    assert (await host.agents.ask("a", "release"))[1]["allowed"] == ["2.0"]
     await host.deploy_by_hand("2.0")
     await until(lambda: host.noted("ran")[-1] == "2.0")
 

@@ -9,7 +9,7 @@ import pytest
 
 from benchmarks.load import Load, under_load
 from peerupgrade.errors import ExitCode
-from tests.acceptance.agents import eventually
+from tests.acceptance.agents import PAUSES, eventually
 from tests.support.activation import RUN_ACTIVATED
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -50,8 +50,8 @@ async def answers(address):
         return None
 
 
-async def upgrade(agents, version):
-    return await agents.ask("a", "upgrade", "start", version, "--wait")
+async def upgrade(agents, version, *options):
+    return await agents.ask("a", "upgrade", "start", version, *options, "--wait")
 
 
 @pytest.mark.parametrize(
@@ -76,11 +76,9 @@ async def test_a_release_that_is_never_healthy_gets_no_request(agents, release, 
     async with serving(agents, step_timeout_s="3") as load:
         code, answer, _ = await upgrade(agents, release)
         assert code == ExitCode.NOT_SETTLED
-        (failed,) = [one for one in answer["blockers"] if one["code"] == "step_failed"]
-        assert why in failed["evidence"]
-        assert ("no such table: users" in failed["evidence"]) == (release == "3.0")
-        code, _, said = await agents.ask("a", "upgrade", "abort", "--rollback", "--wait")
-        assert code == ExitCode.OK, said
+        cause = answer["last_rollout"]["cause"]
+        assert why in cause
+        assert ("no such table: users" in cause) == (release == "3.0")
         members = await agents.members("a")
         assert (members["a"]["installed"], members["a"]["operating"]) == ("1.0", "1.0")
     assert (load.failed, set(load.answers)) == ({}, {"1.0"})
@@ -89,7 +87,7 @@ async def test_a_release_that_is_never_healthy_gets_no_request(agents, release, 
 @pytest.mark.parametrize("words", [("abort",), ("skip", "a")], ids=["abort", "skip"])
 async def test_giving_up_keeps_the_rejected_release_away(agents, words):
     async with serving(agents, step_timeout_s="3") as load:
-        assert (await upgrade(agents, "4.0"))[0] == ExitCode.NOT_SETTLED
+        assert (await upgrade(agents, "4.0", *PAUSES))[0] == ExitCode.NOT_SETTLED
         code, answer, _ = await agents.ask("a", "upgrade", *words, "--wait")
         assert (code, answer["rollout"]) == (ExitCode.NOT_SETTLED, None)
     assert (load.failed, set(load.answers)) == ({}, {"1.0"})

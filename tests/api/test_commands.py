@@ -151,7 +151,7 @@ async def test_a_plan_is_one_answer():
     assert (answer["turn_s"], answer["duration_s"], answer["skipped"]) == (1.5, 61.5, [])
     how = answer["strategy"]
     assert (how["budget"], how["bake_s"]) == ("50%", 60.0)
-    assert (how["windows"], how["on_unhealthy"]) == (["sun 02:00-04:00"], "pause")
+    assert (how["windows"], how["on_unhealthy"]) == (["sun 02:00-04:00"], "all")
     (done,) = answer["done"]
     assert (done["name"], done["master"], done["slot_by"]) == ("n1", True, None)
     assert answer["zones"] == [

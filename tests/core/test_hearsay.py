@@ -1,4 +1,4 @@
-"""A release counts only with evidence that it runs (R105)."""
+"""A release counts only with evidence that it runs (R101)."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""With default settings and nobody there, a bad release goes away, and stays away (S96)."""
+"""With default settings and nobody there, a bad release goes away, and stays away (S94)."""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""No migration runs beside the old code that a restart step has left running (R105, S105)."""
+"""No migration runs beside the old code that a restart step has left running (R101, S95)."""
 
 from random import Random
 

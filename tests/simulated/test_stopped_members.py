@@ -9,7 +9,7 @@ from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.planning.downgrade_plan import plan_downgrade
-from peerupgrade.core.rollout.commands import StartRollout
+from peerupgrade.core.rollout.commands import ResumeRollout, StartRollout
 from peerupgrade.core.rollout.members import pending_names
 from peerupgrade.core.rollout.progress import outcome
 from peerupgrade.core.rollout.rollback_command import StartDowngrade
@@ -100,6 +100,27 @@ def test_a_completed_upgrade_is_rolled_back_beside_a_stopped_member(prepares):
     assert hosts.serving == {"a": "1.0", "b": "1.0"}
     assert hosts.having(NEW) == ["c"]
     assert "c" in hosts.seen.members
+
+
+def test_a_host_that_is_stopped_after_its_failure_holds_up_no_rollback():
+    hosts = Hosts()
+    hosts.upgrade(canary=1)
+    for name in hosts.having(OLD):
+        hosts.machines[name].step_fails = 1
+    assert hosts.command(ResumeRollout("ann"))
+    hosts.run(60.0)
+    (failed,) = [turn.node for turn in hosts.rollout.turns]
+    for machine in hosts.machines.values():
+        machine.step_fails = 0
+    hosts.feed(hosts.machines[failed], Stop(leave=False))
+    hosts.run(1.0)
+    hosts.roll_back()
+    assert hosts.rollout is None
+    assert set(hosts.having(NEW)) <= {failed}
+    hosts.boot(failed)
+    hosts.run(60.0)
+    assert hosts.serving == dict.fromkeys("abc", "1.0")
+    assert (hosts.having(NEW), hosts.seen.slots) == ([], {})
 
 
 def test_a_release_that_only_a_stopped_member_has_is_rejected_by_the_rollback():

@@ -36,6 +36,7 @@ const ACTIONS = {
       { name: "version", label: "Version to install", required: true }, BUDGET,
       { name: "strategy.soak_s", label: "Seconds that an upgraded node must run before the next one is taken down", value: STRATEGY.soak_s, type: "number", min: 0 },
       { name: "strategy.bake_s", label: "Seconds that all nodes must run it before the acting version rises, unless their setting bake_s is longer. If this is empty, a migration waits for one minute", type: "number", min: 0 },
+      { name: "strategy.on_unhealthy", label: "Only pause if the release fails, instead of rolling back", type: "checkbox", choice: "pause" },
     ],
     done: ({ accepted }, { version }) => `The ${accepted?.rollback ? "rollback" : "rollout"} to ${version} has started.`,
   },
@@ -115,8 +116,8 @@ function actionButton(name, { subjects = [], values = {}, title, about } = {}) {
   return h("button", { type: "button", "data-key": title, click: () => open(action, { title, about, names, values }) }, title);
 }
 
-function field({ name, label, type = "text", required = false, value, min }) {
-  const input = h("input", { name, type, required, value, min, autocomplete: "off" });
+function field({ name, label, type = "text", required = false, value, min, choice }) {
+  const input = h("input", { name, type, required, value, min, "data-choice": choice, autocomplete: "off" });
   return type === "checkbox" ? h("label", { class: "check" }, input, label) : h("label", {}, label, input);
 }
 
@@ -124,8 +125,9 @@ function valuesOf(form) {
   const body = {};
   for (const input of form.querySelectorAll("input")) {
     const text = input.value.trim();
-    if (text === "" && !input.required) continue; // the node then uses its default
-    const value = input.type === "checkbox" ? input.checked : input.type === "number" ? Number(text) : text;
+    const { choice } = input.dataset; // what a checkbox stands for, if that is not simply "yes"
+    if (choice ? !input.checked : text === "" && !input.required) continue; // the node then uses its default
+    const value = input.type === "checkbox" ? choice ?? input.checked : input.type === "number" ? Number(text) : text;
     const [outer, inner] = input.name.split(".");
     body[outer] = inner ? { ...body[outer], [inner]: value } : value;
   }

@@ -2,7 +2,7 @@
 
 A node that is embedded in its program is evidence of itself. An agent is not: it keeps reporting
 the installed release while its program is stopped, or still runs the code from before a reload.
-Most such gaps stop an upgrade (R105). This module names those that remain, such as that of an agent
+Most such gaps stop an upgrade (R101). This module names those that remain, such as that of an agent
 which neither restarts nor probes its program.
 """
 

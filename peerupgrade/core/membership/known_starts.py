@@ -1,4 +1,4 @@
-"""What an agent remembers about the starts of a program that it does not run itself (R105).
+"""What an agent remembers about the starts of a program that it does not run itself (R101).
 
 Theory of operation: a program loads the release that is installed when it starts. From outside, a
 start shows as a new listening socket at a probed port. So each socket is credited to the release
@@ -55,7 +55,7 @@ class KnownStarts(Struct, frozen=True):
                 continue
             ports[port] = {one: known.get(one, installed) for one in sockets} or dict(known)
             # A socket that has outlived the installation may still belong to the old code.
-            # mutant: R105 socket
+            # mutant: R101 socket
             if ports[port] != known and set(ports[port].values()) == {installed}:
                 release = installed
         return KnownStarts(release, ports)

@@ -358,6 +358,8 @@ class Registration:
         # A startup can fail before the first report, and `why` needs the health to say so.
         health = self.reported.health or facts.health
         away = replace(self.reported, membership=MembershipState.AWAY, health=health)
+        # A node in its turn is away already, so nothing else would tell this stop from a crash.
+        away = replace(away, process=replace(away.process, has_stopped=True))
         return make_report(facts.config, incarnation, generation, away, number)
 
     def _has_attached(self, view: View) -> bool:

@@ -151,7 +151,7 @@ class DueJobs(Struct, frozen=True):
 
 
 class LastStart(Struct, frozen=True):
-    """The latest start of a program that its agent knows of (R105).
+    """The latest start of a program that its agent knows of (R101).
 
     Attributes:
         release: The version that was installed then.
@@ -186,6 +186,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         intakes: Which jobs it takes, for each backlog whose integration can tell.
         unattended: The due jobs that no member takes. Only a master reports them (R99).
         work: Its requests and jobs by name. An agent and a node of release 0.6.0 report None.
+        has_stopped: Whether the node has stopped gracefully. Agents report this, too.
         last_start: Is reported only by an agent that must show which release its program runs.
         probes_miss: Whether an agent with `run_listen` has probes, none of which would reach a new
             release before that gets the clients.
@@ -208,6 +209,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     intakes: Annotated[tuple[Intake, ...], ANY] = ()
     unattended: Annotated[tuple[DueJobs, ...], ANY] = ()
     work: Annotated[WorkReport | None, ANY] = None
+    has_stopped: Annotated[bool, ANY] = False
     last_start: Annotated[LastStart | None, ANY] = None
     probes_miss: Annotated[bool, ANY] = False
 

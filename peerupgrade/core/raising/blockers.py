@@ -326,8 +326,8 @@ def _raise_blockers(
         yield from _member_blockers(member, record, target)
     # A raise would commit the cluster to a release that crashes, or has never started (R33).
     yield from _program_blockers(candidates)  # mutant: R33
-    # The old code may still serve on such a member, and the raise would break it (R105).
-    for member in unproven_before_raise(snapshot):  # mutant: R105
+    # The old code may still serve on such a member, and the raise would break it (R101).
+    for member in unproven_before_raise(snapshot):  # mutant: R101
         yield release_unproven(member, record.rollout)
     # A startup that needed only the hooks can still fail, and the old release must be able to
     # return then (R68).

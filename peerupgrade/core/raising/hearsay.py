@@ -1,4 +1,4 @@
-"""Finds the members that report a release without evidence that their program runs it (R105).
+"""Finds the members that report a release without evidence that their program runs it (R101).
 
 Theory of operation: an agent reports the release with which it has last seen its program start. If
 another release is installed, the old code may still serve, and a raise would break it.
@@ -20,7 +20,7 @@ from peerupgrade.core.model.snapshot import FormedSnapshot
 def unproven_names(snapshot: FormedSnapshot) -> frozenset[str]:
     """Name the members that lack the evidence which a raise or an upgrade needs of them."""
     names = groups.names_where(snapshot, may_run_earlier_release)
-    if names and not _has_migration_ahead(snapshot):  # mutant: R105 migration
+    if names and not _has_migration_ahead(snapshot):  # mutant: R101 migration
         names &= groups.names_where(snapshot, _has_port)
     rollout = snapshot.record.rollout
     if rollout is None or rollout.kind is not RolloutKind.UPGRADE:

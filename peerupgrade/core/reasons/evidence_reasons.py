@@ -54,7 +54,7 @@ def unproven_remedies(member: Member, rollout: Rollout | None) -> Ways:
     Trait.MEMBER | Trait.IN_ROLLOUT | Trait.PASSING,
 )
 def release_unproven(member: Member, rollout: Rollout | None) -> Blocker:
-    """Nothing shows that a member's program runs the release that is installed (R105)."""
+    """Nothing shows that a member's program runs the release that is installed (R101)."""
     is_paused = rollout is not None and rollout.pause is not None
     return Blocker(
         release_unproven.code,

@@ -108,8 +108,8 @@ def member_waits(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> 
     if rollout.phase.is_careful and _troubled_names(snapshot, liveness):
         describe = partial(_failing, snapshot, now_ms, liveness)
         yield Wait(describe, nodes=_held_by_health(snapshot, now_ms))
-    # What has left the old code running on one host would do the same on all others (R105).
-    if unproven := unproven_hosts(snapshot):  # mutant: R105 turn
+    # What has left the old code running on one host would do the same on all others (R101).
+    if unproven := unproven_hosts(snapshot):  # mutant: R101 turn
         yield Wait(lambda: (release_unproven(member, rollout) for member in unproven))
     # The store would refuse the slot of a member in maintenance. Choosing that member would stall
     # the rollout, although others could go.

@@ -89,7 +89,8 @@ def _return_request(snapshot: Snapshot, turn: Turn | None, slot: Slot) -> Return
     if member.membership is MembershipState.STANDBY:  # it counts as down even without the slot
         return ReturnSlot(slot.id, slot.by, SlotOutcome.UNUSED)
     record = snapshot.record
-    if record is not None and record.rollout is not None and is_unconfirmed(record, member):
+    is_in_rollout = record is not None and record.rollout is not None
+    if member.process.has_stopped or (is_in_rollout and record and is_unconfirmed(record, member)):
         return None  # the store would refuse, and that would delay all other requests for slots
     # The store accepts the outcome `UP` only for a member that it has seen go down. A slot that the
     # store had lost, and that was taken again, may have missed the restart.

@@ -24,7 +24,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, stopped_names
 from peerupgrade.core.model.holds import HoldCause
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
@@ -69,6 +69,7 @@ from peerupgrade.core.rollout.turns import (
     is_stopped,
     turn_progress,
     turn_text,
+    was_stopped_in_turn,
 )
 from peerupgrade.core.rollout.unproven_hosts import pause_for_evidence, unproven_hosts
 from peerupgrade.core.rollout.waits import present_gap
@@ -101,7 +102,7 @@ def rollout_decision(
     # member has become unhealthy.
     if handled is not None:  # mutant: health after
         return handled
-    over = _end_turns(snapshot, rollout, now_ms)
+    over = _end_turns(snapshot, rollout, now_ms) or _withdraw_turns(snapshot, rollout)
     if over is not None:
         return over
     for turn in rollout.turns:
@@ -227,6 +228,24 @@ def _end_turns(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Deci
     )
     texts = "; ".join(turn_text(turn, members.get(turn.node)) for turn in over)
     return changed(DecisionKind.TURN_ENDED, record, ended, texts)
+
+
+def _withdraw_turns(snapshot: RolloutSnapshot, rollout: Rollout) -> Decision | None:
+    """Return the decision by which a rollback goes on without hosts stopped in their turns (R70).
+
+    Such a host keeps its slot, because it is still down. If it returns, it gets another turn.
+    """
+    stopped = stopped_names(snapshot) if rollout.takes_all_back else frozenset()
+    names = {
+        turn.node
+        for turn in rollout.turns
+        if turn.node in stopped and was_stopped_in_turn(snapshot.members[turn.node], turn)
+    }
+    if not names:
+        return None
+    left = replace(rollout, turns=tuple(turn for turn in rollout.turns if turn.node not in names))
+    why = f"the rollback goes on without {for_history(names)}, which was stopped"
+    return changed(DecisionKind.ROLLOUT_ADJUSTED, snapshot.record, left, why)
 
 
 def _is_restored(member: Member) -> bool:

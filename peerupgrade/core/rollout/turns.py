@@ -89,6 +89,17 @@ def is_lost_in_restart(member: Member | None, turn: Turn, liveness: Liveness) ->
     return is_replaced and is_silent and not turn.kind.keeps_version
 
 
+def was_stopped_in_turn(member: Member, turn: Turn) -> bool:
+    """True if a member has stopped gracefully, and its own step cannot be the cause of that."""
+    progress = turn_progress(member, turn)
+    may_restart = member.replaces_pod or (
+        progress is not None
+        and progress.state in (TurnState.RUNNING, TurnState.WAITING)
+        and progress.step in (TurnStep.INSTALL, TurnStep.RESTART)
+    )
+    return member.process.has_stopped and not may_restart
+
+
 def drain_waits(progress: TurnProgress) -> bool:
     """True if a node's drain step has reported that it is waiting, which may take days."""
     return progress.step is TurnStep.DRAIN and bool(progress.note)

@@ -1,4 +1,4 @@
-"""Stops an upgrade at the first host that cannot show that it runs the new release (R105).
+"""Stops an upgrade at the first host that cannot show that it runs the new release (R101).
 
 Theory of operation: the turn of such a host ends as usual, so it keeps serving. No further turn
 begins, and after a short wait the rollout pauses. It is never rolled back for this reason, because

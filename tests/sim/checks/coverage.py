@@ -261,11 +261,11 @@ INVARIANTS: Mapping[str, str] = {
         "A container that is cut off or frozen writes the old form after the migration has begun;"
         " or its gate or that migration waits without need."
     ),
-    "S96 a bad release goes away by itself": (
+    "S94 a bad release goes away by itself": (
         "With default settings and nobody there, a bad release serves in the end, a host stays"
         " down, or a removed release runs again."
     ),
-    "S105 no migration beside old code": (
+    "S95 no migration beside old code": (
         "A migration runs while a restart step has left the old code serving; or a rollback or a"
         " restart waits for evidence."
     ),

@@ -1,4 +1,4 @@
-"""Rolls out a bad release with default settings, and leaves the cluster alone (S96).
+"""Rolls out a bad release with default settings, and leaves the cluster alone (S94).
 
 Theory of operation: the operator gives `upgrade start` without options, and nothing else. In the
 end, every host must serve the old release. Then the bad release turns up again, on a host from a
@@ -56,7 +56,7 @@ class Defaults(Script):
         world = self.world
         world.narrate(f"in another cluster, nobody watches a release that {self._flaw}")
         self._form()
-        self._coverage.note("S96")
+        self._coverage.note("S94")
         start = StartRollout(
             world.versions[NEW], OPERATOR, strategy=DEFAULT_STRATEGY, unchosen=CHOSEN_BY_CLUSTER
         )
@@ -64,7 +64,7 @@ class Defaults(Script):
         if self._rng.random() < 0.3:
             self._wait(self._rng.uniform(0.0, 10.0))
             self._restart_store()
-        self._expect(self._is_back, "the bad release does not go away by itself", "S96")
+        self._expect(self._is_back, "the bad release does not go away by itself", "S94")
         self._wait(self._rng.uniform(0.0, 5.0))
         self._boot_stale_image()
 
@@ -84,9 +84,9 @@ class Defaults(Script):
         def has_ended() -> bool:
             running = filter(None, map(world.programs.process_on, self._machines))
             if any(process.release == NEW for process in running):
-                require("S96: a host runs the release that was rolled back")
+                require("S94: a host runs the release that was rolled back")
             if self._record.acting != world.versions[OLD]:
-                require("S96: the version rises to the release that was rolled back")
+                require("S94: the version rises to the release that was rolled back")
             return self._is_back() and self._record.hold is None
 
-        self._expect(has_ended, "a host with the removed release does not go back", "S96")
+        self._expect(has_ended, "a host with the removed release does not go back", "S94")

@@ -1,4 +1,4 @@
-"""Upgrades hosts whose restart step may load no new code, with default settings (S105).
+"""Upgrades hosts whose restart step may load no new code, with default settings (S95).
 
 Theory of operation: the programs have services of their own, so they outlive their agents. Some of
 them ignore their restart step, and none has a version probe. The release has a migration, and
@@ -84,7 +84,7 @@ class ReloadingHosts(Hosts):
             self.feed_later(machine, 0.0, inputs.ProcessSeen(self._look(machine)))
         if isinstance(effect, effects.RunHooks) and effect.job.phase is HookPhase.MIGRATION:
             for old in self.with_old_code():
-                require(f"S105: the migration runs while the old code serves on {old.name}")
+                require(f"S95: the migration runs while the old code serves on {old.name}")
         Hosts.perform(self, machine, effect)
 
     def _look(self, machine: Machine) -> ProcessReport:
@@ -124,18 +124,18 @@ class Reloads(Script):
         world, rng = self.world, self._rng
         world.narrate(f"in another cluster, a restart loads nothing on {sorted(world.deaf)}")
         self._form()
-        self._coverage.note("S105")
+        self._coverage.note("S95")
         if rng.random() < 0.3:
             self._deploy_by_hand()
         else:
             self._roll_out()
         if not all(map(world.programs.serves, self._machines)):
-            require("S105: a host that lacks evidence does not serve")
+            require("S95: a host that lacks evidence does not serve")
         if world.has_ports and rng.random() < 0.5:
             self._restart_programs()
         else:
             self._order(StartDowngrade(world.versions[OLD], OPERATOR))
-            self._expect(self._is_back, "a rollback waits for evidence", "S105")
+            self._expect(self._is_back, "a rollback waits for evidence", "S95")
 
     def _deploy_by_hand(self) -> None:
         for machine in self._machines:
@@ -145,17 +145,17 @@ class Reloads(Script):
             self._rng.choice((self.world.reload, self._crash))(machine)
         self._suffer_mishap()
         self._order(StartTask("restart", OPERATOR))
-        self._expect(lambda: not self._record.rollout, "a restart waits for evidence", "S105")
+        self._expect(lambda: not self._record.rollout, "a restart waits for evidence", "S95")
 
     def _roll_out(self) -> None:
         world = self.world
         strategy = Strategy(on_unhealthy=OnUnhealthy.ALL)
         self._order(StartRollout(world.versions[NEW], OPERATOR, "", strategy))
         self._suffer_mishap()
-        self._expect(self._has_ended_or_paused, "the rollout neither ends nor pauses", "S105")
+        self._expect(self._has_ended_or_paused, "the rollout neither ends nor pauses", "S95")
         reached = [one for one in world.with_old_code() if one.version == NEW]
         if self._record.rollout is None or self._rolls_back() or len(reached) > 1:
-            require("S105: the rollout has not paused at the first host that lacks evidence")
+            require("S95: the rollout has not paused at the first host that lacks evidence")
 
     def _suffer_mishap(self) -> None:
         self._wait(self._rng.uniform(0.0, 20.0))
@@ -176,7 +176,7 @@ class Reloads(Script):
         if self._record.rollout is not None:
             self._order(ResumeRollout(OPERATOR))
         has_risen = lambda: self._record.acting == world.versions[NEW]  # noqa: E731
-        self._expect(has_risen, "the version does not rise after real restarts", "S105")
+        self._expect(has_risen, "the version does not rise after real restarts", "S95")
         self._wait(3.0)
 
     def _is_back(self) -> bool:
