@@ -146,7 +146,7 @@ async def test_the_agent_is_replaced_before_the_upgrade(agents):
 
 async def test_the_agent_is_replaced_while_the_rollout_is_paused(agents):
     async with serving(agents) as load:
-        await upgrade(agents, "3.0")
+        await upgrade(agents, "3.0", *PAUSES)
         before = await agents.members("a")
         agents.signal("a", signal.SIGUSR2)
 

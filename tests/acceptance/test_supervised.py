@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from peerupgrade.errors import ExitCode
-from tests.acceptance.agents import eventually
+from tests.acceptance.agents import PAUSES, eventually
 from tests.support.system import is_alive
 from tests.support.waiting import until
 
@@ -228,7 +228,7 @@ async def test_a_release_that_exits_immediately_fails_its_turn(agents):
     (agents.directory / "b.broken-2.0").touch()
     # On a busy machine, a program that exits immediately needs a while for that.
     await form_that_installs(agents, b={"healthy_after_s": "5"})
-    code, answer, _ = await agents.ask("a", "upgrade", "start", "2.0", "--wait")
+    code, answer, _ = await agents.ask("a", "upgrade", "start", "2.0", *PAUSES, "--wait")
     assert code == ExitCode.NOT_SETTLED
     (failed,) = [one for one in answer["blockers"] if one["code"] == "step_failed"]
     assert failed["subject"] == "b"

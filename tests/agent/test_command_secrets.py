@@ -92,3 +92,11 @@ async def test_the_variables_that_a_shell_repeats_after_a_crash_are_masked(monke
     with pytest.raises(PeerUpgradeError, match="Killed") as raised:
         await ask_program("health_command", command, timeout_s=60)
     assert SECRET not in str(raised.value)
+
+
+def test_so_are_their_values_if_the_program_prints_them(monkeypatch):
+    monkeypatch.setattr(secrecy, "_configured", set())
+    variables = f"STRIPE='{SECRET}' ROOT=/opt/myapp BIND=127.0.0.1:8000 WORKERS=4"
+    secrecy.keep_secret(*AgentSettings(run=f'sh -c "{variables} exec app"').probe_secrets())
+    said = f"{SECRET} is invalid; 4 workers in /opt/myapp listen at 127.0.0.1:8000"
+    assert secrecy.masked(said) == said.replace(SECRET, secrecy.MASK)

@@ -9,21 +9,25 @@ from peerupgrade.core.assessment.facts import facts_of
 from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.assessment.unchecked import probe_notes
 from peerupgrade.core.assessment.values import Note, State
+from peerupgrade.core.explain.late_hosts import taken_back_by_hosts
 from peerupgrade.core.explain.notifications import new_blockers
 from peerupgrade.core.model.evidence import release_evidence
 from peerupgrade.core.model.member import (
     Health,
     HealthState,
+    LastStart,
     MembershipState,
     ProbeAnswer,
     ProcessReport,
 )
 from peerupgrade.core.model.record import CompletedUpgrade
+from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.planning.known_releases import known_releases, unknown_release_warnings
 from peerupgrade.core.reasons import member_reasons
 from tests.core.builders import V, are_down, member, record, snapshot
-from tests.core.rollouts import NOW_MS, brought, view
+from tests.core.rollouts import NOW_MS, brought, ended, view
+from tests.core.turns import back
 from tests.support.assessment import assessed, standing
 
 HEALTHY = Health(HealthState.HEALTHY)
@@ -221,3 +225,22 @@ def test_a_member_without_a_rollout_has_had_its_state_since_its_last_change():
 
 def test_no_job_is_known_before_the_store_has_answered():
     assert ClusterReport((), False, 0, "", None, NOW_MS).jobs == []
+
+
+@pytest.mark.parametrize(("started", "warns"), [("2.0", True), ("1.0", False)])
+def test_a_rollback_that_has_restarted_nothing_is_not_simply_well(started, warns):
+    process = ProcessReport(last_start=LastStart(started, has_port=True))
+    host = standing("a", "serving", 99_000, health=HEALTHY, process=process, has_own_program=False)
+    verdict = assessed(members=(host,)).verdict
+    assert ("the previous code may still serve" in verdict.text) == warns
+
+
+def test_a_host_that_has_replaced_a_removed_release_is_named_for_a_while():
+    work = back(TurnStep.UNDRAIN, TurnState.ENDED, turn="0.7")
+    for age_ms, is_named in ((0, True), (3_600_000, False)):
+        host = member("a", turn_progress=work, changed_at_ms=NOW_MS - age_ms)
+        shown = view(host, rollout=None, rollout_end=ended(rollback=True))
+        taken_back = taken_back_by_hosts(shown)
+        assert taken_back == ({V("2.0"): ["a"]} if is_named else {})
+        warnings = assessed(members=(), taken_back=taken_back).warnings
+        assert any("`peerupgrade release` would allow" in one.text for one in warnings) == is_named

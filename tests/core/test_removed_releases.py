@@ -6,7 +6,7 @@ from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.reports import must_go_back
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.requests import ReleaseHold
-from peerupgrade.core.model.good_release import removed_releases
+from peerupgrade.core.model.good_release import ever_removed, removed_releases
 from peerupgrade.core.model.holders import held_release, with_holds
 from peerupgrade.core.model.holds import ordered_hold
 from peerupgrade.core.raising.abort_hold import abort_hold, with_due_hold
@@ -43,6 +43,12 @@ def test_a_removal_outlasts_the_rollouts_of_other_releases(aborted, removed):
     running = rollout(version=V(aborted), aborted=True)
     shown = view(member("a"), rollout=running, rollout_end=ROLLED_BACK.rollout_end)
     assert removed_releases(rollout_decision(shown, NOW_MS, ()).record) == removed
+
+
+def test_a_removal_is_remembered_after_the_version_has_passed_it():
+    running, last = rollout(version=V("2.1")), ROLLED_BACK.rollout_end
+    shown = view(member("a", "2.1"), rollout=running, rollout_end=last, acting="2.1")
+    assert ever_removed(rollout_decision(shown, NOW_MS, ()).record) == (NEW,)
 
 
 @pytest.mark.parametrize(
@@ -82,6 +88,7 @@ def test_the_version_does_not_rise_while_a_host_goes_back(members, held):
         ([abort_hold(NEW, "ann", 1)], False, True),
         ([ordered_hold("ann", "a deploy", 1)], True, False),
         ([abort_hold(NEW, "bob", 1)], True, False),
+        ([abort_hold(V("2.1"), "ann", 1)], True, False),
     ],
 )
 def test_release_allows_it_again_unless_it_means_a_hold(holds, asks, is_allowed):

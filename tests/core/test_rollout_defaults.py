@@ -16,11 +16,15 @@ from peerupgrade.core.rollout.commands import (
 from peerupgrade.core.rollout.defaults import bake_for_migration, unchosen_options
 from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from tests.core.builders import V, member
-from tests.core.rollouts import at, refused, rollout, turn, upgraded, view
+from tests.core.rollouts import HEALTHY, at, ended, refused, rollout, turn, upgraded, view
 from tests.support.values import replace
 
 OLD, NEW = V("1.0"), V("2.0")
 MIGRATES = {"steps": {"migration": (OLD,), HookPhase.MIGRATION.command: (OLD,)}}
+
+
+def host(name, **changes):
+    return member(name, **{"health": HEALTHY, "has_own_program": False, **changes})
 
 
 def started(*members, skip=(), **options):
@@ -59,6 +63,23 @@ def test_a_bad_release_is_rolled_back_if_every_host_can_go_back(other, given, ex
 )
 def test_a_migration_brings_a_bake_time_unless_one_is_chosen(host, given, bake_ms):
     assert started(host, **given).strategy.bake_ms == bake_ms
+
+
+@pytest.mark.parametrize(
+    ("members", "given", "bake_ms"),
+    [
+        ([host("a")], {}, 10_000),
+        ([host("a"), host("b")], {}, 0),
+        ([host("a"), host("b")], {"budget": 2}, 10_000),
+        ([host("a")], {"bake_ms": 0}, 0),
+        ([host("a", has_bake_setting=True)], {}, 0),
+        ([host("a", **MIGRATES)], {}, 60_000),
+        ([host("a", has_own_program=True)], {}, 0),
+        ([member("a")], {}, 0),
+    ],
+)
+def test_hosts_that_are_upgraded_at_once_bake_for_the_soak_time(members, given, bake_ms):
+    assert started(*members, soak_ms=10_000, **given).strategy.bake_ms == bake_ms
 
 
 def with_hook(name, version):
@@ -129,3 +150,10 @@ def test_only_a_failed_install_step_can_be_accepted_as_it_is(aborted):
     for work in (at(TurnStep.INSTALL), at(TurnStep.VERIFY, TurnState.FAILED), None):
         shown = view(member("a", turn_progress=work), rollout=running)
         assert refused(shown, skip) == Rule.NOTHING_TO_DO
+
+
+def test_a_release_that_never_became_active_is_no_target_of_a_rollback():
+    last = ended("3.0", removed=(NEW,))
+    shown = view(member("a", "3.0", prepares=True), rollout=None, rollout_end=last, acting="3.0")
+    assert refused(shown, StartDowngrade(NEW, "ann", is_unknown=True)) == Rule.UNKNOWN_RELEASE
+    assert apply_command(shown, StartDowngrade(NEW, "ann")).rollout.version == NEW

@@ -196,6 +196,7 @@ MUTANTS = [
         "removed_releases(record)",
     ),
     Mutant("default all", "a bad release only pauses its rollout", "False"),
+    Mutant("default soak", "nothing watches the release of a single host", "False"),
     Mutant("default bake", "a migration runs without a bake time", "True"),
     Mutant("R82 failed", "a release returns that had failed on the node", part="may_return"),
     Mutant("R83", "a node stays in its turn for as long as the store is down", "False"),

@@ -123,6 +123,21 @@ def test_a_host_that_is_stopped_after_its_failure_holds_up_no_rollback():
     assert (hosts.having(NEW), hosts.seen.slots) == ([], {})
 
 
+def test_a_host_that_boots_without_the_store_goes_back_once_that_returns():
+    hosts = Hosts()
+    hosts.upgrade()
+    hosts.shut_down("c")
+    hosts.roll_back()
+    hosts.store.up = False
+    hosts.boot("c")
+    hosts.run(30.0)
+    hosts.store.restart()
+    hosts.network.resubscribe(*hosts.machines.values())
+    hosts.run(120.0)
+    assert hosts.having(NEW) == []
+    assert hosts.serving == dict.fromkeys("abc", "1.0")
+
+
 def test_a_release_that_only_a_stopped_member_has_is_rejected_by_the_rollback():
     hosts = Hosts()
     hosts.boot("c", NEW)

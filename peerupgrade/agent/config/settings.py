@@ -33,6 +33,7 @@ HEADER_PREFIX = "header:"  # in `version_field`
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _SECRET_CHARS_MIN = 8
 _ASSIGNMENT = re.compile(r"""(?<![\w-])[A-Z_][A-Z\d_]*=("[^"]*"|'[^']*'|[^\s"';]+)""")
+_PLACE = re.compile(r"\.{0,2}/|[\d.]+:\d+$")  # a path or an address
 
 _Url: TypeAlias = Annotated[
     str, Meta(pattern="^(https?://.+)?$", examples=["http://HOST:PORT/PATH"])
@@ -460,14 +461,17 @@ class AgentSettings:
 
         For example, bash prints a command with its variables if a signal has killed it.
 
-        Host names, schemes and short values are left out, because masking "https" or "1" in every
-        text would make messages unreadable.
+        Host names, schemes, paths and short values are left out, because masking "https" or "1" in
+        every text would make messages unreadable.
         """
         for _, text in (*self._urls(), *self.commands()):
             yield from queries_in(text)
             for assignment in _ASSIGNMENT.finditer(text):
                 if len(assignment[1]) >= _SECRET_CHARS_MIN:
                     yield assignment[0]
+                    value = assignment[1].strip("\"'")
+                    if len(value) >= _SECRET_CHARS_MIN and not _PLACE.match(value):
+                        yield value
         for name, value in self.probe_headers.items():
             if name.lower() != "host" and not name.lower().startswith("x-forwarded-"):
                 texts = (value, value.rpartition(" ")[2])  # also the token after "Bearer"

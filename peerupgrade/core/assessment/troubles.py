@@ -9,6 +9,7 @@ from peerupgrade.core.assessment.facts import Facts, Standing
 from peerupgrade.core.assessment.member_states import MemberState, shown_state
 from peerupgrade.core.assessment.values import MEMBERS, Note
 from peerupgrade.core.model import advised
+from peerupgrade.core.model.evidence import may_run_earlier_release
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import run
@@ -41,7 +42,24 @@ def troubles_of(
     hint = "see peerupgrade members"
     own = (Note(MEMBERS, text, hint) for text in (*state_texts(unwell), *failing))
     taken_back = (_taken_back(*one) for one in facts.taken_back.items())
-    return (*own, *taken_back, *findings)
+    stale = [one for one in members if one.name in serving - awaited and _has_old_socket(one)]
+    return (*own, *taken_back, *_not_restarted(stale), *findings)
+
+
+def _has_old_socket(one: Standing) -> bool:
+    start = one.member.process.last_start
+    return start is not None and start.has_port and may_run_earlier_release(one.member)
+
+
+def _not_restarted(members: Sequence[Standing]) -> Iterator[Note]:
+    """Tell of hosts without evidence that nothing waits for, as after a rollback (R101)."""
+    if members:
+        text = (
+            f"the probed port of {names_in_prose([one.name for one in members])} has had no new"
+            " socket since the installation, so the previous code may still serve; stop and start"
+            " the program"
+        )
+        yield Note(MEMBERS, text, "or set version_url or version_command")
 
 
 def _taken_back(release: Version, names: Sequence[str]) -> Note:

@@ -65,17 +65,19 @@ def is_rejected_release(record: ClusterRecord, version: Version) -> bool:
 
 def removed_releases(record: ClusterRecord) -> tuple[Version, ...]:
     """Return the rejected releases that no host may come back with (R100)."""
+    removed = ever_removed(record)
+    return tuple(release for release in rejected_releases(record) if release in removed)
+
+
+def ever_removed(record: ClusterRecord) -> tuple[Version, ...]:
+    """Return the latest removed releases, including those that the acting version has passed."""
     last, rollout = record.rollout_end, record.rollout
     if last is None:
         return ()
     removed = removed_by(last) if last.removed is None else last.removed
     # A new rollout of the release ends its removal, even if that rollout is aborted.
     tried = rollout.version if rollout and rollout.kind is RolloutKind.UPGRADE else None
-    return tuple(
-        release
-        for release in rejected_releases(record)
-        if release in removed and not (tried and is_build_of(tried, release))
-    )
+    return tuple(release for release in removed if not (tried and is_build_of(tried, release)))
 
 
 def removed_by(end: EndedRollout) -> tuple[Version, ...]:

@@ -466,7 +466,7 @@ class EndedRollout(Struct, frozen=True):
         all_left_out: Whether every member that it was to change was skipped, or has failed.
         last_good: The last good release before this rollout.
         given_up: The releases that this rollout or earlier ones have rejected; see `good_release`.
-        removed: Those of them that a rollback has removed. It is None if only the fields of this
+        removed: The releases that rollbacks have removed. It is None if only the fields of this
             rollout can tell.
         was_held: Whether a hold has kept the cluster from rising to such a release. If that hold is
             gone, an operator has ended it, and the master sets no other.

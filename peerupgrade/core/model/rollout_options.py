@@ -86,7 +86,7 @@ class Strategy:
             _GROUP,
             "Bake time: how long all nodes must operate with the version before the acting version"
             " rises. If a node's setting bake_s is longer, that applies.",
-            default="1m before a migration, unless a node has bake_s; otherwise 0s",
+            default="1m before a migration, the soak time for a single host, or else 0s",
         ),
     ] = 0
     probation_ms: Annotated[

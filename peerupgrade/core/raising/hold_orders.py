@@ -5,8 +5,8 @@ Theory of operation: nobody's order may undo another's by accident. Several peop
 only the holds of one owner, who is the caller unless the order names another.
 
 `release` also lets hosts start again with a release that a rollback has removed (R100). A pipeline
-that ends its own hold after a rollback does not mean that, and may repeat its command. So no hold
-may remain, and the order must either end the hold of an abort or a downgrade, or ask for it.
+that ends its own hold after a rollback does not mean that, and may repeat its command. So the order
+must either end the hold that is for this very release, or ask for it while there is no hold.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold, SetHolds
-from peerupgrade.core.model.good_release import removed_releases
+from peerupgrade.core.model.good_release import ever_removed, removed_releases
 from peerupgrade.core.model.history import HistoryKind
-from peerupgrade.core.model.holders import holds_of, with_holds
+from peerupgrade.core.model.holders import holds_of, is_of_abort, with_holds
 from peerupgrade.core.model.holds import Hold, HoldCause, ordered_hold
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
@@ -39,8 +39,9 @@ def change_holds(snapshot: Snapshot, order: SetHold | ReleaseHold) -> SetHolds |
         kept, kind = [*(one for one in holds if not _is_replaced(one, new)), new], HistoryKind.HELD
     else:
         ended = released_by(order, record)
-        if record.rollout_end is not None and allowed_by(order, record):
-            record = replace(record, rollout_end=replace(record.rollout_end, removed=()))
+        if record.rollout_end is not None and (allowed := allowed_by(order, record)):
+            removed = tuple(one for one in ever_removed(record) if one not in allowed)
+            record = replace(record, rollout_end=replace(record.rollout_end, removed=removed))
         elif not ended:
             return None
         kept, kind = [one for one in holds if one not in ended], HistoryKind.RELEASED
@@ -58,10 +59,12 @@ def released_by(order: ReleaseHold, record: ClusterRecord) -> tuple[Hold, ...]:
 
 def allowed_by(order: ReleaseHold, record: ClusterRecord) -> tuple[Version, ...]:
     """Return the removed releases with which an order lets hosts start again."""
-    ended = released_by(order, record)
-    is_meant = all(one in ended and one.cause is not HoldCause.ORDER for one in holds_of(record))
-    is_meant &= bool(ended) or order.allows_removed
-    return removed_releases(record) if is_meant else ()  # mutant: R100 release
+    ended, holds = released_by(order, record), holds_of(record)
+    asks = order.allows_removed and not holds
+    held = {one.release for one in ended if is_of_abort(one)}
+    # Whoever ends an unrelated hold has not decided that a removed release is good.
+    # mutant: R100 release
+    return tuple(release for release in removed_releases(record) if asks or release in held)
 
 
 def _is_replaced(earlier: Hold, new: Hold) -> bool:

@@ -19,6 +19,7 @@ from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Changes, OnUnhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind
+from peerupgrade.core.rollout.budget import rollout_budget
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.decisions import changed
 from peerupgrade.core.rollout.members import pending_members
@@ -42,7 +43,22 @@ def with_defaults(snapshot: FormedSnapshot, rollout: Rollout, unchosen: Collecti
     if "on_unhealthy" in unchosen and all(one.goes_back for one in pending):  # mutant: default all
         strategy = dataclasses.replace(rollout.strategy, on_unhealthy=OnUnhealthy.ALL)
         rollout = replace(rollout, strategy=strategy)
-    return _with_due_bake(snapshot, replace(rollout, may_get_bake="bake_ms" in unchosen))
+    if "bake_ms" not in unchosen:
+        return rollout
+    # A soak time only comes before the next host. Without one, nothing would watch the release.
+    if _is_one_batch(snapshot, rollout, pending):  # mutant: default soak
+        strategy = dataclasses.replace(rollout.strategy, bake_ms=rollout.strategy.soak_ms)
+        rollout = replace(rollout, strategy=strategy)
+    return _with_due_bake(snapshot, replace(rollout, may_get_bake=True))
+
+
+def _is_one_batch(snapshot: FormedSnapshot, rollout: Rollout, pending: Collection[Member]) -> bool:
+    """True if monitored agents would all get a newer release at once, as a single host does."""
+    is_watched = all(one.health is not None and not one.has_own_program for one in pending)
+    has_raise = rollout.version > snapshot.record.acting and not rollout.skipped
+    is_at_once = len(pending) <= rollout_budget(with_rollout(snapshot, rollout))
+    is_chosen = groups.names_where(snapshot, _has_chosen_bake)
+    return is_watched and has_raise and is_at_once and not is_chosen
 
 
 def bake_for_migration(snapshot: Snapshot) -> Decision | None:
@@ -65,7 +81,9 @@ def _with_due_bake(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
         return rollout
     if groups.names_where(snapshot, _has_chosen_bake):
         return rollout
-    strategy = dataclasses.replace(rollout.strategy, bake_ms=MIGRATION_BAKE_MS)
+    strategy = dataclasses.replace(
+        rollout.strategy, bake_ms=max(MIGRATION_BAKE_MS, rollout.strategy.bake_ms)
+    )
     return replace(rollout, strategy=strategy, may_get_bake=False)
 
 

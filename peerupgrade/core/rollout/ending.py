@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import (
+    ever_removed,
     good_release,
     release_to_restore,
     removed_by,
-    removed_releases,
 )
 from peerupgrade.core.model.holders import held_release, with_own_hold
 from peerupgrade.core.model.holds import Hold, HoldCause
@@ -48,7 +48,7 @@ from peerupgrade.core.rollout.members import (
 )
 from peerupgrade.core.rollout.preparation import has_prepared, unprepared_names
 from peerupgrade.core.rollout.progress import outcome
-from peerupgrade.core.rollout.rollback import rejected_after
+from peerupgrade.core.rollout.rollback import REJECTED_MAX, rejected_after
 from peerupgrade.core.rollout.timing import is_baking
 
 
@@ -225,8 +225,8 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
         end = replace(end, others_coped=earlier.others_coped)
     if not rollout.kind.keeps_versions:
         end = replace(end, given_up=rejected_after(snapshot, rollout))
-        removed = {one.text: one for one in (*removed_releases(record), *removed_by(end))}
-        end = replace(end, removed=tuple(removed.values()))
+        removed = {one.text: one for one in (*ever_removed(record), *removed_by(end))}
+        end = replace(end, removed=tuple(removed.values())[-REJECTED_MAX:])
         end = replace(end, unprepared=restored_unprepared(snapshot))
         if end.has_succeeded and held_release(record) == rollout.version:
             record = without_abort_hold(record)

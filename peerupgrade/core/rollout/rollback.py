@@ -42,7 +42,7 @@ from peerupgrade.core.rollout.members import (
 )
 from peerupgrade.core.rollout.turns import turn_progress
 
-_REJECTED_MAX = 16  # the list is limited because it is part of the cluster record
+REJECTED_MAX = 16  # the list is limited because it is part of the cluster record
 
 
 def with_last_good(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
@@ -234,4 +234,4 @@ def rejected_after(snapshot: FormedSnapshot, rollout: Rollout) -> tuple[Version,
         left = record.downgraded_from or reached
         releases += [left] if left and left > record.acting else []
     by_text = {release.text: release for release in releases}
-    return tuple(by_text.values())[-_REJECTED_MAX:]
+    return tuple(by_text.values())[-REJECTED_MAX:]

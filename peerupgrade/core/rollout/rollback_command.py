@@ -32,6 +32,7 @@ from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.messages.requests import SetDowngrade, SetRollout
 from peerupgrade.core.model import advised
 from peerupgrade.core.model.good_release import (
+    ever_removed,
     good_release,
     is_build_of,
     is_rejected_release,
@@ -271,17 +272,23 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
 def _unproved_release(
     snapshot: FormedSnapshot, command: StartDowngrade, newer: Iterable[Member]
 ) -> list[Obstacle]:
-    """Return an obstacle unless every host gets an unknown release before anything changes."""
+    """Return an obstacle unless every host gets an unknown release before anything changes.
+
+    That is not enough for a release that exists, but was rolled back before it became active.
+    """
+    version, good = command.version, rollback_target(snapshot)
     hosts = (member for member in newer if takes_part(member) and member.id not in command.skip)
     blind = [one.id for one in hosts if not one.prepares or one.prepare_only_checks]
+    if any(is_build_of(version, release) for release in ever_removed(snapshot.record)):
+        evidence = f"{version} was rolled back, and the cluster has no record of acting at it"
     # A mistyped version would become the acting version, and a host would go down for it (R45).
-    if not blind:  # mutant: R45 unknown
+    elif not blind:  # mutant: R45 unknown
         return []
-    version, good = command.version, rollback_target(snapshot)
-    evidence = (
-        f"the cluster has no record of {version}, and no prepare step on {join_names(blind)} could"
-        " show that it exists"
-    )
+    else:
+        evidence = (
+            f"the cluster has no record of {version}, and no prepare step on {join_names(blind)}"
+            " could show that it exists"
+        )
     ways = [run(advised.RollBack(good)).to("return to the last good release")] if good else []
     confirm = run(advised.RollBack(version, allow_unknown=True))
     ways.append(replace(confirm, condition=f"if {version} exists and works here"))

@@ -20,10 +20,11 @@ from tests.sim.releases.hosts import Hosts
 from tests.sim.releases.programs import NEW, OLD, Flaw, Programs
 from tests.sim.releases.script import OPERATOR, Script, draw_agents
 
-# A probe notices each of these before a single host has finished its turn.
-FLAWS = (Flaw.EXITS_AT_ONCE, Flaw.NEVER_HEALTHY, Flaw.FAILS_VERIFY, Flaw.INSTALL_FAILS)
-# These need the soak time, which only follows a host that is not the last one.
-_LATER_FLAWS = (Flaw.EXITS_LATER, Flaw.HANGS_LATER)
+# A probe notices each of these within the soak time.
+FLAWS = (
+    *(Flaw.EXITS_AT_ONCE, Flaw.NEVER_HEALTHY, Flaw.FAILS_VERIFY, Flaw.INSTALL_FAILS),
+    *(Flaw.EXITS_LATER, Flaw.HANGS_LATER),
+)
 _STALE = "stale"
 
 
@@ -48,7 +49,7 @@ class Defaults(Script):
         hosts = rng.choice((Hosts, _VersionLast))
         super().__init__(hosts(config, rng, lambda *_: None, tracing=tracing))
         self._coverage = coverage
-        self._flaw = flaw or rng.choice(FLAWS + _LATER_FLAWS if nodes > 1 else FLAWS)
+        self._flaw = flaw or rng.choice(FLAWS)
         self.world.programs = Programs(self.world, rng, {NEW: self._flaw}, self.world.machines, 2.0)
 
     def play(self) -> None:
