@@ -17,7 +17,6 @@ from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.errors import ExitCode, RefusedError
-from tests.acceptance.agents import PAUSES
 from tests.acceptance.test_mixed_releases import acts_at
 from tests.acceptance.test_remedies import Stepping, Switching, with_notes
 from tests.acceptance.test_rollout_remedies import Probed, Turns, rolls
@@ -167,7 +166,7 @@ async def step_has_failed(walk):
 
 async def node_is_unhealthy(walk):
     program = Probed()
-    await rolls(walk, "--soak", "1h", *PAUSES, b=program)
+    await rolls(walk, "--soak", "1h", b=program)
     await walk.blocked("soaking", "")
     program.ill = True
     await walk.blocked("unhealthy_after", "b", "upgrade resume")

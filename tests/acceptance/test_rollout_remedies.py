@@ -41,7 +41,7 @@ class Turns:
 
 
 async def rolls(walk, *words, b=None, names=("a", "b"), **settings):
-    """A rollout has begun, with "a" last whoever is master; "b" has a program of its own."""
+    """A rollout that pauses at a failure has begun, with "a" last. "b" has its own program."""
     others = Turns()
     for name in names:
         program = b if b is not None and name == "b" else others
@@ -60,7 +60,7 @@ async def rolls(walk, *words, b=None, names=("a", "b"), **settings):
         return master == "a"
 
     await walk.until(a_is_master)
-    await walk.command("upgrade", "start", "2.0", *words)
+    await walk.command("upgrade", "start", "2.0", *PAUSES, *words)
     return others
 
 
@@ -107,7 +107,7 @@ async def test_an_aborted_rollout(walk):
 @pytest.mark.parametrize("command", ["upgrade abort", "upgrade skip b"])
 async def test_a_node_that_has_failed_its_verify_step_stays_named(walk, command):
     program = Turns("verify", OSError("no orders"))
-    await rolls(walk, "--soak", "0s", *PAUSES, b=program)
+    await rolls(walk, "--soak", "0s", b=program)
     await walk.blocked("step_failed", "b")
     await walk.command(*command.split())
     await walk.freed("rollout")
@@ -121,7 +121,7 @@ async def test_a_node_that_has_failed_its_verify_step_stays_named(walk, command)
 @walks("unhealthy_after")
 async def test_a_release_that_answers_only_errors_stops_at_its_first_node(walk, monkeypatch):
     monkeypatch.setattr("peerupgrade.core.rollout.timing._RECOVERY_MS", 0)
-    await rolls(walk, "--soak", "1h", *PAUSES)
+    await rolls(walk, "--soak", "1h")
     await walk.blocked("soaking", "")
     for _ in range(10):
         internals_of(walk.nodes["b"]).answers.count(500)
@@ -188,7 +188,7 @@ async def test_step_manual(walk):
 @pytest.mark.parametrize("command", ["upgrade retry b", "upgrade skip b"])
 async def test_step_failed(walk, command):
     program = Turns("verify", RuntimeError("no answer"))
-    await rolls(walk, *PAUSES, b=program)
+    await rolls(walk, b=program)
     assert "no answer" in (await walk.blocked("step_failed", "b")).evidence
     found = await walk.why("b")  # it does not operate, and the rollout says why
     assert ("step_failed", "b") in found
@@ -371,7 +371,7 @@ async def test_unhealthy_before(walk, how):
 async def test_unhealthy_beside(walk, how, monkeypatch):
     monkeypatch.setattr("peerupgrade.core.rollout.timing._RECOVERY_MS", 100)
     program = Probed("drain")
-    await rolls(walk, "--soak", "1h", *PAUSES, b=program, names=("a", "b", "aa"))
+    await rolls(walk, "--soak", "1h", b=program, names=("a", "b", "aa"))
     await walk.blocked("soaking", "")
     program.ill = True
     await walk.blocked("unhealthy_beside", "b", "upgrade resume", how)

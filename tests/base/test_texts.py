@@ -33,6 +33,7 @@ OWN_FILES = {
     "agent/config/hosts.py": "looks for a line that it has written",
     "adapters/redis/scripts.py": "Lua scripts",
     "agent/commands/descendants.py": "/proc",
+    "agent/probes/program_starts.py": "its record of the probed sockets",
     "agent/program/handover.py": "its record of a program",
     "agent/commands/missing_programs.py": "the first line of a program, as the kernel reads it",
     "agent/output/output_log.py": "the log that it has written",

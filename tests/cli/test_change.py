@@ -39,7 +39,7 @@ def test_the_author_is_the_user_at_the_machine(run, node, monkeypatch):
     node.reply = Done(View(RECORD, "server1"))
     code, _, err = run("release", "--reason", "done")
     assert (code, err) == (0, "peerupgrade: nothing was released, because bob@desk has no hold\n")
-    assert node.asked == [ReleaseHold("bob@desk", "done")]
+    assert node.asked == [ReleaseHold("bob@desk", "done", allows_removed=True)]
 
 
 def test_exclude_hands_everything_on(run, node):

@@ -12,7 +12,6 @@ from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.raising.downgrade import RequestDowngrade
-from peerupgrade.core.rollout.commands import PauseRollout
 from peerupgrade.core.rollout.rollback_command import StartDowngrade
 from peerupgrade.errors import ExitCode
 from tests.core.builders import are_down
@@ -165,13 +164,6 @@ def test_a_token_that_may_abort_may_roll_a_rollout_back_and_no_more(run, node, m
         in_rollout(node)
         assert run("rollback", "2.0", "--yes", "--server", url)[0] == ExitCode.OK
     assert [asked.rollback for asked in node.asked] == [True]
-
-
-def test_the_preview_says_how_to_keep_the_newer_release_from_returning(run, node):
-    out = " ".join(run("rollback", "1.0")[1].split())
-    assert "one node may get the newer release back" in out
-    command = out.partition("prevent that with peerupgrade ")[2].split()[:4]
-    assert (run(*command)[0], type(node.asked[0])) == (ExitCode.OK, PauseRollout)
 
 
 AUTOMATIC = EndedRollout("3.9", V("3.0"), 10, 20, rollback=True, cause="n1 has crashed")

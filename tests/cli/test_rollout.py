@@ -2,6 +2,7 @@
 
 import json
 import re
+from functools import partial
 
 import pytest
 from cyclopts import Token
@@ -37,6 +38,7 @@ from peerupgrade.core.rollout.commands import (
     SkipNode,
     StartRollout,
 )
+from peerupgrade.core.rollout.defaults import CHOSEN_BY_CLUSTER
 from peerupgrade.errors import ExitCode, RefusedError, UnavailableError
 from tests.api.fake_node import AT_2, MEMBERS, NOW_MS, OLDER, RECORD
 from tests.core.builders import are_down
@@ -45,6 +47,7 @@ from tests.support.values import replace
 TURN = Turn("4.13", "n2", V("2.0"), NOW_MS - 9000)
 ROLLOUT = Rollout("4.12", V("2.0"), "ann@desk", "security", NOW_MS - 60_000, turns=(TURN,))
 SUNDAY = "sun 00:00-24:00"
+start_rollout = partial(StartRollout, unchosen=CHOSEN_BY_CLUSTER)
 WINDOWS = ("mon-fri 22:00-05:00", SUNDAY)
 FAILED = TurnProgress(
     "4.13", V("2.0"), V("1.0"), TurnStep.INSTALL, TurnState.FAILED, note="no room"
@@ -75,21 +78,21 @@ def knows(
 @pytest.mark.parametrize(
     ("words", "asked"),
     [
-        (("start", "2.0"), StartRollout(V("2.0"), "ann", strategy=DEFAULT_STRATEGY)),
-        (("start", "2.0", "--soak", "0s"), StartRollout(V("2.0"), "ann", strategy=Strategy())),
+        (("start", "2.0"), start_rollout(V("2.0"), "ann", strategy=DEFAULT_STRATEGY)),
+        (("start", "2.0", "--soak", "0s"), start_rollout(V("2.0"), "ann", strategy=Strategy())),
         (
             (
                 *("start", "2.0", "--budget", "2", "--canary", "1", "--soak", "90s"),
                 *("--one-zone", "--reason", "why", "--skip", "n1", "--skip", "n2"),
                 *("--lowest-supported", "1.0"),
             ),
-            StartRollout(
+            start_rollout(
                 V("2.0"), "ann", "why", Strategy(2, 0, 1, 90_000, True), ("n1", "n2"), V("1.0")
             ),
         ),
         (
             ("start", "2.0", "--window", "MON-fri  22:00-05:00", "--window", "sun 00:00-24:00"),
-            StartRollout(V("2.0"), "ann", strategy=replace(DEFAULT_STRATEGY, windows=WINDOWS)),
+            start_rollout(V("2.0"), "ann", strategy=replace(DEFAULT_STRATEGY, windows=WINDOWS)),
         ),
         (("change", "--no-one-zone"), ChangeRollout({"one_zone": False}, "ann", "")),
         (("change", "--budget", "25%"), ChangeRollout({"budget_percent": 25}, "ann", "")),
@@ -128,7 +131,7 @@ def test_the_work_for_skipped_nodes_grows_only_with_their_number(node, run, monk
     made, make = [], Token.__init__
     monkeypatch.setattr(Token, "__init__", lambda *a, **k: made.append(1) or make(*a, **k))
     assert run(*words)[0] == ExitCode.OK
-    assert node.asked == [StartRollout(V("2.0"), "ann", "", DEFAULT_STRATEGY, names)]
+    assert node.asked == [start_rollout(V("2.0"), "ann", "", DEFAULT_STRATEGY, names)]
     assert len(names) <= len(made) <= 10 * len(names)
 
 

@@ -102,9 +102,8 @@ class Strategy:
         OnUnhealthy,
         about(
             _GROUP,
-            "Reaction to a release that cannot be installed, does not start or becomes unhealthy:"
-            " pause the rollout, or roll back that node or all nodes.",
-            default="all; pause with the Kubernetes step, or if a node has no install step",
+            "Reaction to a failed release: pause the rollout, or roll back that node or all nodes.",
+            default="all, or pause if a host cannot go back by itself",
         ),
     ] = OnUnhealthy.PAUSE
     stages: Annotated[
