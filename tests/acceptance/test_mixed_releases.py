@@ -20,6 +20,7 @@ from tests.acceptance.test_rollout import commands
 from tests.support.command_line import ARGUMENTS
 from tests.support.process import Process
 from tests.support.releases import last_wheel
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
 
@@ -101,6 +102,30 @@ async def test_a_master_of_the_last_release_carries_out_a_rollback(agents, last_
     code, _, said = await agents.ask("c", "rollback", "1.0", "--yes", "--wait")
     assert code == ExitCode.OK, said
     assert {one["installed"] for one in (await agents.members("c")).values()} == {"1.0"}
+
+
+async def test_under_such_a_master_a_bad_release_goes_away_and_stays_away(
+    agents, last_release, this_release
+):
+    agents.releases, version = (
+        {"a": last_release, "c": this_release},
+        agents.directory / "c.version",
+    )
+    steps = commands(agents, "c", verify_command=f"grep -qx 1.0 {version}")
+    agents.start("a", lock_ttl_s="30", **commands(agents, "a"))
+    await acts_at(agents, "a", "1.0")
+    agents.start("c", **steps)
+    await agents.formed("a", "c")
+    _, answer, said = await agents.ask("c", "upgrade", "start", "2.0", "--wait")
+    assert answer["last_rollout"]["outcome"] == "rolled back", said
+
+    agents.signal("c", signal.SIGTERM)
+    version.write_text("2.0")
+    agents.start("c", **steps)
+    await until(lambda: version.read_text().strip() == "1.0")
+    await agents.nothing_blocks("c")
+    assert (await agents.ask("a", "status"))[1]["master"] == "a"
+    await agents.replace("c", release=last_release)  # which reads the state that this one has left
 
 
 @pytest.mark.trial

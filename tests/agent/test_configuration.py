@@ -285,6 +285,7 @@ VALUES = {
     "reboot_tasks": ["reboot"],
     "catch_up": True,
     "health_url": "http://127.0.0.1/health",
+    "health_address": "127.0.0.1:8000",
     "health_ratio": 0.5,
     "probe_headers": {"Host": "example.org"},
     "log_format": "json",

@@ -62,7 +62,7 @@ def test_looking_does_not_change_a_story():
     ("invariant", "module", "name", "as_released", "first"),
     [
         ("S64", offers, "_accepted", lambda _snapshot, way: way, 16),
-        ("S65", missing_members, "_for_the_dead", lambda blocker: blocker, 189),
+        ("S65", missing_members, "_for_the_dead", lambda blocker: blocker, 78),
         ("S66", why, "with_caution", lambda blockers, *_: blockers, 0),
         ("S67", verdict, "_WORDS", verdict._WORDS | {State.DEGRADED: "In progress"}, 0),
     ],

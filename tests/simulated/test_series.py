@@ -101,7 +101,7 @@ def test_a_node_that_is_left_out_of_the_rollback_of_a_running_rollout_is_noticed
     monkeypatch.setattr(members, "runs_good_release", overlook_one)
     # A rollback after the end of a rollout has its own check, which must not answer for this one.
     monkeypatch.setattr(Series, "_follow_rollback", lambda run, _release: run._await_end())
-    assert is_noticed("has ended, and n1 has", 0)
+    assert is_noticed("has ended, and n1 has", 115)
 
 
 def test_a_hotfix_that_is_blamed_for_an_outage_is_noticed(monkeypatch):

@@ -108,9 +108,9 @@ async def test_after_a_restart_it_leads_to_the_other_nodes_and_to_the_command(no
 
     # The stopped node is shown as `members` shows it.
     row = "tr:has(td:text-is('n1'))"
-    await page.wait_for_selector(f"{row} td:text-is('not registered')")
-    assert "n1    not registered" in await nodes.shown("n2", "members")
-    assert "not registered" in await page.inner_text(".cells [data-key=n1]")
+    await page.wait_for_selector(f"{row} td:text-matches('^away')")
+    assert "n1    away" in await nodes.shown("n2", "members")
+    assert "away" in await page.inner_text(".cells [data-key=n1]")
 
     await asyncio.to_thread(nodes.start, "n1")
     await nodes.formed("n1", "n2")

@@ -12,7 +12,7 @@ def test_no_turn_goes_from_a_version_to_itself(open_page):
     back = replace(FAILED, version=V1, state=TurnState.RUNNING, note="", restores=True)
     knows(node, replace(ROLLOUT, rollback=True, turns=(turn,)), back)
     with serving(node) as (url, _):
-        page = open_page(f"{url}/ui")
+        page = open_page(f"{url}/ui#token=secret")
         page.wait_for_selector("#headline")
         shown = page.inner_text("main")
         page.context.close()
