@@ -271,16 +271,17 @@ BUSY = member("b", turn_progress=at(INSTALL, turn="3.11"))
 
 
 @pytest.mark.parametrize(
-    ("step", "since_ms", "expected"),
+    ("work", "since_ms", "expected"),
     [
-        (DRAIN, 0, "roll back"),
-        (INSTALL, 300_000, "wait"),
-        (RETURN, 9_000, "wait"),
-        (RETURN, 10_000, "roll back"),
+        ((DRAIN,), 0, "roll back"),
+        ((INSTALL,), 300_000, "wait"),
+        ((RETURN,), 9_000, "wait"),
+        ((RETURN,), 10_000, "roll back"),
+        ((UNDRAIN, ENDED), 0, "wait"),
     ],
 )
-def test_an_install_step_may_stall_the_upgraded_nodes(step, since_ms, expected):
-    busy = member("b", turn_progress=at(step, turn="3.11"), changed_at_ms=NOW_MS - since_ms)
+def test_an_install_step_may_stall_the_upgraded_nodes(work, since_ms, expected):
+    busy = member("b", turn_progress=at(*work, turn="3.11"), changed_at_ms=NOW_MS - since_ms)
     running = rollout(turn("b", id="3.11"), **AUTOMATIC)
     assert response(decide(running, upgraded("a", 0, health=BROKEN), busy)) == expected
 

@@ -255,11 +255,12 @@ class Trouble:
 def _may_stall_others(member: Member | None, turn: Turn, now_ms: int) -> bool:
     """True during the install step of a turn, and until the others have had time to recover."""
     progress = turn_progress(member, turn)
-    if member is None or progress is None or progress.state is not TurnState.RUNNING:
+    if member is None or progress is None or progress.kind.keeps_version:
         return False
-    if progress.step in RELEASE_STEPS and not progress.kind.keeps_version:
+    # The rest of the turn may be over before the probes of the others have succeeded again.
+    if progress.step in (*RELEASE_STEPS, TurnStep.UNDRAIN):
         return now_ms < stall_ends_at_ms(member)
-    return progress.step is TurnStep.INSTALL
+    return progress.step is TurnStep.INSTALL and progress.state is TurnState.RUNNING
 
 
 def _fails_probes_with(release: Version, member: Member) -> bool:
