@@ -613,8 +613,8 @@ class Node:
         A rollout upgrades one node after the other. The steps are `drain`, `install`, `restart`,
         `verify` and `undrain`. Before them, `prepare` runs on all nodes while they serve; it may be
         repeated. The callback may be asynchronous, and may return a text for operators. If it
-        fails, the rollout pauses. Without a callback for `install`, an operator installs the
-        version.
+        fails, the rollout rolls back or pauses. Without a callback for `install`, an operator
+        installs the version.
 
         Args:
             step: The name of the step.

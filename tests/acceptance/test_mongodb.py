@@ -12,6 +12,7 @@ from pymongo import AsyncMongoClient
 from pymongo.errors import PyMongoError
 
 from peerupgrade.errors import ExitCode
+from tests.acceptance.agents import PAUSES
 from tests.support.ports import free_port
 from tests.support.programs import program
 from tests.support.waiting import eventually
@@ -113,7 +114,7 @@ async def test_upgrade_and_rollback_lose_no_write(agents):
 
         async with writing(client.trial.numbers) as written:
             term = (await client.admin.command("replSetGetStatus"))["term"]
-            code, answer, said = await agents.ask("n1", "upgrade", "start", NEW, "--wait")
+            code, answer, said = await agents.ask("n1", "upgrade", "start", NEW, *PAUSES, "--wait")
             assert code == ExitCode.OK, (answer, said)
             await reaches(NEW, "8.0")
             elections = (await client.admin.command("replSetGetStatus"))["term"] - term

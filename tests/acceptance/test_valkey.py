@@ -23,7 +23,7 @@ from benchmarks.load import Load
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.errors import ExitCode
-from tests.acceptance.agents import eventually
+from tests.acceptance.agents import PAUSES, eventually
 from tests.support.ports import free_port
 
 EXAMPLE = Path(__file__).parents[1] / "examples" / "valkey"
@@ -235,7 +235,9 @@ async def test_a_rollout_replaces_redis_by_valkey_under_load(agents, group):
     await group.start("n1")
     await beside(agents, group)
     async with Writers(group).running() as load:
-        code, answer, said = await agents.ask("n2", "upgrade", "start", text(new), "--wait")
+        code, answer, said = await agents.ask(
+            "n2", "upgrade", "start", text(new), *PAUSES, "--wait"
+        )
         assert code == ExitCode.OK, (said, answer)
         assert answer["last_rollout"]["outcome"] == "done"
     assert await turns(agents) in IN_TURN
@@ -249,7 +251,7 @@ async def test_a_primary_without_failover_stops_the_rollout(agents, group):
     group.change("n1", "drain_command", "true")
     await beside(agents, group)
     async with Writers(group).running() as load:
-        code, answer, _ = await agents.ask("n2", "upgrade", "start", text(new), "--wait")
+        code, answer, _ = await agents.ask("n2", "upgrade", "start", text(new), *PAUSES, "--wait")
         assert code == ExitCode.NOT_SETTLED
         (failed,) = [one for one in answer["blockers"] if one["code"] == "step_failed"]
         assert failed["subject"] == "n1"

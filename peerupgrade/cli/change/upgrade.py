@@ -248,10 +248,10 @@ async def start(
 
     Each node runs these steps: prepare, drain, install, restart, verify and undrain. The node's
     settings define the steps: see `peerupgrade settings`. Without an install command, the
-    rollout waits until an operator has installed the version. If a step fails, the rollout pauses,
-    unless --on-unhealthy or --failures applies. Unhealthy nodes go first, and so do nodes that have
-    the release of an aborted rollout. The master is upgraded after all other nodes, and first hands
-    its role to another node; only nodes with the label upgrade=last come later.
+    rollout waits until an operator has installed the version. A release that fails is rolled back;
+    see --on-unhealthy. Unhealthy nodes go first, and so do nodes that have the release of an
+    aborted rollout. The master is upgraded after all other nodes, and first hands its role to
+    another node; only nodes with the label upgrade=last come later.
 
     It prints the warnings of `peerupgrade upgrade plan`, but does not stop for them.
 
