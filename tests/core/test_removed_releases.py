@@ -9,7 +9,9 @@ from peerupgrade.core.messages.requests import ReleaseHold
 from peerupgrade.core.model.good_release import ever_removed, removed_releases
 from peerupgrade.core.model.holders import held_release, with_holds
 from peerupgrade.core.model.holds import ordered_hold
+from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.raising.abort_hold import abort_hold, with_due_hold
+from peerupgrade.core.raising.blockers import version_blockers
 from peerupgrade.core.raising.hold_orders import change_holds
 from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import NOW_MS, V, member, record, snapshot
@@ -96,3 +98,11 @@ def test_release_allows_it_again_unless_it_means_a_hold(holds, asks, is_allowed)
     request = change_holds(snapshot(with_holds(ROLLED_BACK, holds)), order)
     after = replace(ROLLED_BACK, rollout_end=request.rollout_end) if request else ROLLED_BACK
     assert removed_releases(after) == (() if is_allowed else (NEW,))
+
+
+@pytest.mark.parametrize(("silent_ms", "older"), [(60_000, []), (0, ["a"])])
+def test_the_others_need_no_upgrade_to_a_release_that_only_a_stopped_host_has(silent_ms, older):
+    seen = {"check_in_ms": 5000, "changed_at_ms": NOW_MS - silent_ms}
+    stopped = member("b", "2.0", membership=MembershipState.AWAY, **seen)
+    blockers = version_blockers(snapshot(ROLLED_BACK, member("a"), stopped))
+    assert [one.subject for one in blockers if one.code == "older_version"] == older

@@ -579,9 +579,10 @@ def rejected_release_is_gone(
     If an upgrade is aborted after `rejected` was installed, the node must reinstall its previous
     release. Otherwise its next start would run `rejected`. The check passes anyway if the previous
     release is older than the acting version, or if the reinstallation was begun, because an
-    operator may cancel it. `work` is the node's progress in that upgrade.
+    operator may cancel it. It also passes if a rollback has stopped a broken program, which is not
+    worth restoring. `work` is the node's progress in that upgrade.
     """
-    if work.undo_began is not None or work.before < acting:
+    if work.undo_began is not None or work.before < acting or work.stops_first:
         return None
     return f"S35: {node_id} returns, and its next start would run {rejected}, which was rejected"
 

@@ -230,8 +230,9 @@ class AdviceFollower:
             self._bad_releases - self._requested_releases,
             set(),
         )
-        # The next turn begins with or without a bake time, so this remedy does not cause it.
-        if way.command == change(bake_ms=0).command:
+        # The next turn begins with or without a bake time, so this remedy does not cause it. Nor
+        # does the repair of the store, after which only what operators have ordered goes on.
+        if way.command == change(bake_ms=0).command or advice.source == "store_unreachable":
             self._bad_releases = set()
         if self._bad_releases:
             self._coverage.note("S66")

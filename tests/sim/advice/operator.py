@@ -439,7 +439,8 @@ def _error_of(machine: Machine) -> Advice | None:
     membership = machine.node.membership if machine.node is not None else None
     if membership is not None and membership.state is NodeState.EXCLUDED:
         return Advice("refusal excluded", (start(machine.name),))
-    if membership is None or membership.refusal is None:
+    # A node keeps its last refusal, although it may have been admitted since.
+    if membership is None or membership.refusal is None or membership.state is NodeState.STANDBY:
         return None
     config = membership.config
     error = refusal_error(
