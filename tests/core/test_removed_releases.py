@@ -102,7 +102,7 @@ def test_release_allows_it_again_unless_it_means_a_hold(holds, asks, is_allowed)
 
 @pytest.mark.parametrize(("silent_ms", "older"), [(60_000, []), (0, ["a"])])
 def test_the_others_need_no_upgrade_to_a_release_that_only_a_stopped_host_has(silent_ms, older):
-    seen = {"check_in_ms": 5000, "changed_at_ms": NOW_MS - silent_ms}
+    seen = {"checked_in_at_ms": NOW_MS - silent_ms}
     stopped = member("b", "2.0", membership=MembershipState.AWAY, **seen)
     blockers = version_blockers(snapshot(ROLLED_BACK, member("a"), stopped))
     assert [one.subject for one in blockers if one.code == "older_version"] == older
