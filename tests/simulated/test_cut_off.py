@@ -9,12 +9,19 @@ from tests.sim.checks.coverage import Coverage
 from tests.sim.crashpoints import around
 from tests.sim.cut_off import CutOff
 from tests.sim.machines.kernel import Trap
+from tests.sim.seed_plan import child
 
 
 def test_no_price_changes_and_the_migration_ends():
     coverage = Coverage()
     for seed in range(10):
         CutOff(Random(seed), coverage).play()
+    assert coverage.exercised
+
+
+def test_a_gate_gets_no_answer_back_from_a_store_that_has_just_restarted():
+    coverage = Coverage()
+    CutOff(child(138076, "cut off"), coverage).play()
     assert coverage.exercised
 
 

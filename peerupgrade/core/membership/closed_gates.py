@@ -78,6 +78,12 @@ def closed_until_s(
     return {one: until_s(one) for one in versions if config.lowest < one <= config.installed}
 
 
+def has_outlasted_grace(membership: Membership, now: float) -> bool:
+    """True if an ephemeral node has lacked its store for so long that a migration may have run."""
+    has_had_lease = membership.config.ephemeral and membership.lease.renewed_s > -inf
+    return has_had_lease and now >= _awaited_until_s(membership)
+
+
 def _awaited_until_s(membership: Membership) -> float:
     """Return until when a migration is sure to wait for this node."""
     config, lease = membership.config, membership.lease

@@ -25,9 +25,14 @@ class Lease:
     renewed_s: float = -inf  # a new worker of a server inherits this from its predecessor
     returns_until_s: float = 0.0  # operations wait for the next admission until then
 
-    def renew(self, asked_s: float) -> None:
-        """Extend the lease from `asked_s`, when the request that the store confirmed was sent."""
-        self.renewed_s, self.deadline_s = asked_s, asked_s + self.duration_s
+    def renew(self, asked_s: float, *, extends_grace: bool = True) -> None:
+        """Extend the lease from `asked_s`, when the request that the store confirmed was sent.
+
+        `closed_gates` explains the grace period, which counts from `renewed_s`.
+        """
+        self.deadline_s = asked_s + self.duration_s
+        if extends_grace:
+            self.renewed_s = asked_s
 
     def expect_return(self, now: float) -> None:
         """Let operations wait instead of failing, because an admission is due within seconds."""
