@@ -19,7 +19,7 @@ from peerupgrade.core.assessment.report import ClusterReport
 from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.liveness.verdicts import Verdict
 from peerupgrade.core.messages.inputs import SetAway
-from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.member import Member, MembershipState, fails_probes
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.service import (
     fails_requests,
@@ -314,6 +314,9 @@ class AdviceFollower:
         lost = {other.name for other in (machine, *self._failing())}
         # The advice is not to blame if another host has failed without the cluster knowing.
         if any(map(self._seems_to_serve, world.store.state.members.keys() - lost)):
+            return
+        # Nor if this host has recovered since its latest probe.
+        if (member := world.store.state.members.get(machine.name)) and fails_probes(member.health):
             return
         # A single node cannot be upgraded without an outage.
         if len(world.store.state.members) <= 1 or is_within_budget:
