@@ -246,7 +246,11 @@ async def test_a_rollback_brings_back_what_was_there_whatever_it_shows(agents, p
         agents.signal("b", signal.SIGKILL)
         start_b()
     code, _, said = await agents.ask("a", "upgrade", "abort", "--rollback", "--wait")
-    assert code == ExitCode.OK, said
+    is_back = (printed, then) == (
+        "",
+        "abort",
+    )  # that install step has failed, so the abort undid it
+    assert code == (ExitCode.REFUSED if is_back else ExitCode.OK), said
     assert [(agents.directory / f"{name}.version").read_text().strip() for name in "ab"] == [
         "1.0",
         "1.0",
