@@ -70,7 +70,7 @@ AFTER = {
 # Blocks that other tests run.
 ELSEWHERE = (
     "./scripts/demo",  # tests/acceptance/test_demo.py
-    "Action needed for n1",  # tests/guide/test_front_page.py
+    "$ peerupgrade upgrade start 2.0 --soak 1s --wait",  # tests/guide/test_front_page.py
     "./scripts/test",  # runs this test
     "./scripts/benchmark",  # tests/benchmarks
     "./scripts/trials",
