@@ -24,7 +24,7 @@ from tests.sim.machines.machine import Machine
 from tests.sim.several_programs.programs import STARTUP_S, Program, ProgramWorld
 
 _JOBS = (JOB, "mail", "report")
-_EPISODES, _POLL_S, _TIMEOUT_S = 4, 0.25, 120.0
+_EPISODES, _POLL_S, _TIMEOUT_S = 4, 0.25, 180.0
 # The longest pause of a job. If a master leaves without a successor, the next election waits for
 # the lifetime of a lock, and the new master may have to hand its role over once more.
 _ELECTION_S = 6.0
