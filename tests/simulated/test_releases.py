@@ -9,6 +9,7 @@ from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from tests.sim.checks.coverage import Coverage
 from tests.sim.releases.programs import Flaw
 from tests.sim.releases.scenario import Mishap, ScenarioRun, draw_scenario
+from tests.sim.seed_plan import child
 
 # Only a series has the soak time and the expectations for the other two.
 FLAWS = [flaw for flaw in Flaw if flaw not in (Flaw.BREAKS_SHARED, Flaw.FAILS_REQUESTS)]
@@ -34,6 +35,14 @@ def test_a_raise_waits_for_a_node_whose_upgrade_the_store_had_lost(seed):
     rng, coverage = Random(seed), Coverage()
     ScenarioRun(draw_scenario(rng, mishap=Mishap.LOST_WRITES), rng, coverage).play()
     assert coverage.exercised["S50 a successful wait is true"]
+
+
+def test_a_rollback_waits_for_a_node_whose_upgrade_the_store_had_lost():
+    rng = child(138726, "release")
+    run = ScenarioRun(draw_scenario(rng), rng, Coverage(), tracing=True)
+    run.play()
+    assert any(Mishap.LOST_WRITES in line for line in run.world.story)
+    assert run.world.store.verified_record.rollout_end.rollback
 
 
 @pytest.mark.parametrize(

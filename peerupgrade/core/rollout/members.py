@@ -187,7 +187,16 @@ def names_in_maintenance(snapshot: Snapshot) -> frozenset[str]:
 def stopped_unplanned(snapshot: Snapshot) -> frozenset[str]:
     """Return the stopped members that neither the rollout nor a script has taken down."""
     stopped = stopped_names(snapshot)
-    return stopped and stopped - names_in_turn(snapshot) - names_in_maintenance(snapshot)
+    if not stopped:
+        return stopped
+    # A store that has lost writes can show a member as drained whose turn has long ended. Only its
+    # slot then tells that the rollout took it down, and that it may have the newer release by now.
+    drained = {
+        name
+        for name in stopped.intersection(snapshot.slots)
+        if not snapshot.members[name].process.has_stopped
+    }
+    return stopped - drained - names_in_turn(snapshot) - names_in_maintenance(snapshot)
 
 
 @once_for_each
