@@ -1,10 +1,12 @@
 """A host that has missed a rollout installs the last good release by itself (R84)."""
 
+from functools import partial
 from itertools import pairwise
 
 import pytest
 
 from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.messages.effects import RunTurnStep
 from peerupgrade.core.messages.inputs import Stop
 from peerupgrade.core.messages.requests import SetFreezes, SetHold
 from peerupgrade.core.model.holds import Freeze
@@ -93,6 +95,49 @@ def test_during_a_downgrade_it_gets_the_older_release():
     story.add(LATE, OLD)
     assert story.ends_with(NEW, 1000.0)
     assert installed_on_late(story) == [NEW]
+
+
+def slow_down_the_drain_of_the_late_host(monkeypatch):
+    perform = RecordingHosts.perform
+
+    def perform_later(world, machine, effect):
+        step = effect.order.progress.step if isinstance(effect, RunTurnStep) else None
+        if (machine.name, step) == (LATE, TurnStep.DRAIN):
+            world.act_later(machine, 10.0, partial(perform, world, machine, effect))
+        else:
+            perform(world, machine, effect)
+
+    monkeypatch.setattr(RecordingHosts, "perform", perform_later)
+
+
+@pytest.mark.parametrize("restarts_store", [False, True])
+@pytest.mark.parametrize("wanted", [OLD, NEW], ids=["too old", "removed"])
+def test_it_stays_out_of_service_if_its_release_is_asked_for_during_the_drain(
+    wanted, restarts_store, monkeypatch
+):
+    story = Story(writes=False)
+    slow_down_the_drain_of_the_late_host(monkeypatch)
+    if wanted == OLD:
+        story.upgrade()
+    else:
+        story.start(bake_ms=3_600_000)
+        story.order(AbortRollout(OPERATOR, rollback=True))
+        assert story.ends_with(OLD)
+    late = story.add(LATE, wanted)
+    assert story.at(TurnStep.DRAIN, NEW if wanted == OLD else OLD) is late
+    if wanted == OLD:
+        story.order(StartDowngrade(story.world.versions[OLD], OPERATOR))
+    else:
+        story.start()
+    if restarts_store:
+        story.restart_store()
+
+    def has_served_or_installed():
+        return late.membership.state is NodeState.OPERATING or bool(installed_on_late(story))
+
+    assert story.until(has_served_or_installed)
+    assert late.membership.state is not NodeState.OPERATING
+    assert story.ends_with(wanted, 1000.0)
 
 
 @pytest.mark.parametrize("has_risen", [False, True])
