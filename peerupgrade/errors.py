@@ -123,7 +123,7 @@ class UnavailableError(PeerUpgradeError):
 class ServerRefusesError(UnavailableError):
     """When: a server answers, but refuses the request. State after: unchanged.
 
-    What to do: see the hint; waiting does not help.
+    What to do: see the hint; waiting helps only just after a restart or a failover of the store.
     """
 
 
