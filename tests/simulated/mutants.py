@@ -233,7 +233,7 @@ MUTANTS = [
     Mutant("R87 wipe", "so does a wipe", "replace(persisted, master='')"),
     Mutant("R84", "a late host is refused although it would catch up", "False"),
     Mutant("R84 stuck", "a host that cannot catch up blocks every rollout", part="is_late"),
-    Mutant("R84 begun", "a late host serves, and then goes down outside the budget", part="serves"),
+    Mutant("R84 begun", "a late host serves, and then goes down", "own.is_in_upgrade"),
     Mutant("R84 freeze", "a late host installs a release during a freeze", "False"),
     Mutant("R84 canary", "a late host installs the canary's release", "rollout.version"),
     Mutant("R84 hand", "a late host undoes an installation by hand", "False"),
