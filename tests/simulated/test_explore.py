@@ -54,6 +54,14 @@ def test_every_order_of_events_keeps_the_invariants_and_completes(config):
     assert result.recovered > 0
 
 
+def test_the_search_ends_although_heartbeats_pile_up_for_a_stalled_node():
+    def end_if_deep(result, _ahead):
+        assert result.depth < 40
+
+    config = Config(nodes=2, faults=Faults(stalls=1), grain=Grain.MEDIUM, begins_before="floor")
+    assert explore(config, progress=end_if_deep).problem == ""
+
+
 def moved(world, *moves):
     for kind, host in moves:
         (move,) = [one for one in world.moves() if (one.kind, one.host) == (kind, host)]

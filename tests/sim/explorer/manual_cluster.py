@@ -338,7 +338,9 @@ class ManualCluster:
                     queue_newest(self._own(name), message)
                 elif members:
                     self._own(name).member_messages += (message,)
-                else:
+                # A heartbeat that repeats the last one tells a stalled node nothing. If each were
+                # queued, every wait would lead to a new state, and the search would never end.
+                elif host.record_messages[-1:] != (message,):
                     self._own(name).record_messages += (message,)
 
     def _receive(self, host: Host, *, on_members_channel: bool) -> None:

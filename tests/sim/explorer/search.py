@@ -10,6 +10,7 @@ why it waits.
 
 from __future__ import annotations
 
+import gc
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, MutableSequence, Sequence
 from concurrent.futures import wait
@@ -159,11 +160,11 @@ def _visit(start: SmallWorld, result: Result, sample: int) -> Iterator[int]:
     After each state, yield the number of states that are still queued.
     """
     seen = {start.key: [start.faults]}  # the faults that were still allowed at each visit
-    queue: deque[tuple[int, SmallWorld, list[Move]]] = deque([(0, start, [])])
+    queue: deque[tuple[int, bytes, SmallWorld, list[Move]]] = deque([(0, start.key, start, [])])
     result.states = 1
     while queue:
-        number, world, path = queue.popleft()
-        key, continues, result.depth = world.key, False, len(path) + 1
+        number, key, world, path = queue.popleft()
+        continues, result.depth = False, len(path) + 1
         for move in world.moves():
             result.transitions += 1
             try:
@@ -177,7 +178,7 @@ def _visit(start: SmallWorld, result: Result, sample: int) -> Iterator[int]:
             continues = continues or reached_key != key
             if not any(faults.cover(reached.faults) for faults in known):
                 known.append(reached.faults)
-                queue.append((result.states, reached, [*path, move]))
+                queue.append((result.states, reached_key, reached, [*path, move]))
                 result.states += 1
         if (not continues or number % sample == 0) and (problem := _check_recovery(world, result)):
             result.problem, result.path = problem, path
@@ -227,6 +228,7 @@ def _search(name: str, index: int, sample: int) -> Result:
         if _counters[-1]:
             raise KeyboardInterrupt
 
+    gc.disable()  # the states form no cycles, and scanning the queue takes a fifth of the time
     return explore(WORLDS[name], sample, count)
 
 
