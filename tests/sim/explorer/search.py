@@ -76,7 +76,9 @@ WORLDS = {
         grain=Grain.MEDIUM,
         lost_writes=1,
     ),
-    "late subscriptions": Config(nodes=2, faults=Faults(losses=1, stalls=1), grain=Grain.MEDIUM),
+    "late subscriptions": Config(
+        nodes=2, faults=Faults(losses=1, stalls=1), restarts_at_once=True, grain=Grain.MEDIUM
+    ),
     "a probation is taken back": Config(
         nodes=2,
         faults=Faults(losses=1, pauses=1, put_backs=1),
@@ -84,7 +86,14 @@ WORLDS = {
         probation=True,
         begins_before="probation",
     ),
-    "every answer, every crash": Config(nodes=2, faults=Faults(crashes=1), grain=Grain.FINE),
+    "every answer": Config(nodes=2, restarts_at_once=True, grain=Grain.FINE),
+    "every answer, every crash": Config(
+        nodes=2,
+        faults=Faults(crashes=1),
+        restarts_at_once=True,
+        grain=Grain.FINE,
+        begins_before="floor",
+    ),
 }
 
 
@@ -122,8 +131,9 @@ class Result:
         Unless the list is empty, the search has not tested what it was meant to.
         """
         wanted = ["raised", "settled", "converted", "completed"]
-        wanted += [] if self.config.begins_before else ["upgrade began", "floor"]
-        wanted += ["order kept", "order overtaken"] if self.config.grain is not Grain.COARSE else []
+        if not self.config.begins_before:
+            wanted += ["upgrade began", "floor"]
+            wanted += [] if self.config.grain is Grain.COARSE else ["order kept", "order overtaken"]
         faults = self.config.faults
         wanted += ["verified", "lose"] if faults.losses else []
         wanted += ["crash"] if faults.crashes else []
